@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::{Settings, setting};
-use grpc::auth::Guard;
+use grpc::auth::AuthGuard;
 use metadata::features::Build;
 use metadata::{BrokerId, ClusterImage, Partition};
 use security::{Authorizer, QuotaEntity, QuotaKey, TokenBuckets};
@@ -17,7 +17,7 @@ use crate::memory::Memory;
 use crate::metrics::Metrics;
 use crate::network::Network;
 use crate::producer_ids::ProducerIds;
-use crate::replica::{Contacts, FetchSessions, Replicas};
+use crate::replica::{FetchSessions, FollowerFetchTimes, Replicas};
 use crate::self_fencing::SelfFencing;
 use crate::transactions::Transactions;
 
@@ -29,7 +29,7 @@ pub struct Options {
     pub id: BrokerId,
     pub cluster_id: Arc<str>,
     /// Checks that a connection on the inter-broker listener comes from a broker.
-    pub guard: Guard,
+    pub guard: AuthGuard,
     /// How long a connection may be idle (`connections.max.idle.ms`). A negative setting means
     /// forever.
     pub connections_max_idle: Duration,
@@ -48,7 +48,7 @@ pub struct Options {
 }
 
 impl Options {
-    pub fn new(settings: &Settings, cluster_id: Arc<str>, guard: Guard) -> Self {
+    pub fn new(settings: &Settings, cluster_id: Arc<str>, guard: AuthGuard) -> Self {
         let idle_ms = u64::try_from(settings.get(setting!("connections.max.idle.ms")));
         Self {
             id: settings.node_id(),
@@ -85,7 +85,7 @@ pub struct Broker {
     pub deleted_topics: DeletedTopics,
     /// Each client's usage of its quotas.
     pub quotas: TokenBuckets<(QuotaKey, QuotaEntity)>,
-    pub contacts: Arc<Contacts>,
+    pub contacts: Arc<FollowerFetchTimes>,
     pub self_fencing: SelfFencing,
     pub groups: Arc<Groups>,
     pub transactions: Transactions,
@@ -116,7 +116,7 @@ impl Broker {
     }
 
     /// (partitions, replication factor, configuration) of `__consumer_offsets`.
-    pub fn offsets_topic(&self) -> (i32, i16, BTreeMap<String, String>) {
+    pub fn offsets_topic_spec(&self) -> (i32, i16, BTreeMap<String, String>) {
         let settings = &self.settings;
         let configs = [
             ("cleanup.policy", "compact".to_owned()),

@@ -8,28 +8,28 @@ use config::{Setting, Settings, setting};
 use coordinator_state::Marker;
 use futures::FutureExt;
 use group_state::{
-    Assignor, Bounded, Config, ConsumerConfig, Coordinator, GroupError, Job, Name, Reply, Request,
-    partition_for,
+    Assignor, BoundedSetting, Config, ConsumerConfig, Coordinator, GroupError, Job, Name, Reply,
+    Request, partition_for,
 };
 use kafka::ErrorCode;
 use metadata::features::GROUP_VERSION;
 use metadata::{ClusterImage, OFFSETS_TOPIC};
 use tokio::sync::{Semaphore, mpsc};
 
-use crate::control::Images;
+use crate::control::ImagePublisher;
 use crate::coordinator::Runtime;
 use crate::replica::{LeadershipChange, Partition};
 use crate::self_fencing::SelfFencing;
 
 /// The groups whose partitions of `__consumer_offsets` this broker leads.
 pub struct Groups {
-    images: Images,
+    images: ImagePublisher,
     self_fencing: SelfFencing,
     runtime: Runtime<Coordinator>,
     /// Whether `group.coordinator.rebalance.protocols` includes `consumer`.
     offers_consumer_protocol: bool,
     pub consumer_config: ConsumerConfig,
-    pub background: Background,
+    pub background: BackgroundPool,
 }
 
 /// Why a broker rejects the consumer protocol.
@@ -48,9 +48,9 @@ pub enum ConsumerProtocolDisabled {
 /// Runs assignors and regular expressions on at most `group.coordinator.background.threads`
 /// threads.
 #[derive(Clone)]
-pub struct Background(Arc<Semaphore>);
+pub struct BackgroundPool(Arc<Semaphore>);
 
-impl Background {
+impl BackgroundPool {
     pub async fn run<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> T {
         let permit = self.0.acquire_owned().await;
         // Move the semaphore permit into the closure, because the blocking job keeps running even
@@ -73,12 +73,12 @@ impl Groups {
     /// cannot be read to `unreadable`.
     pub fn new(
         settings: &Settings,
-        images: Images,
+        images: ImagePublisher,
         self_fencing: SelfFencing,
         unreadable: mpsc::Sender<Arc<Partition>>,
     ) -> Self {
         let threads = settings.get(setting!("group.coordinator.background.threads")) as usize;
-        let background = Background(Arc::new(Semaphore::new(threads)));
+        let background = BackgroundPool(Arc::new(Semaphore::new(threads)));
         let for_jobs = background.clone();
         let calls = Arc::new(move |job: Job| for_jobs.clone().run(|| job.run()).boxed());
         let config = config_of(settings);
@@ -114,15 +114,17 @@ impl Groups {
     }
 
     /// Loads or unloads the groups of one offsets partition (a shard) when its leadership changes.
-    pub fn follow(&self, change: LeadershipChange) {
-        self.runtime.follow(change);
+    pub fn on_leadership_change(&self, change: LeadershipChange) {
+        self.runtime.on_leadership_change(change);
     }
 
     /// Sends a request to the coordinator of the `__consumer_offsets` partition that owns the
     /// group.
     pub async fn call(&self, group_id: &str, request: Request) -> Reply {
-        match self.partitions() {
-            Some(_) if self.is_stale(group_id) => request.reject(GroupError::NotCoordinator),
+        match self.offsets_partition_count() {
+            Some(_) if self.is_stale_coordinator(group_id) => {
+                request.reject(GroupError::NotCoordinator)
+            }
             Some(partitions) => {
                 self.runtime.call(partition_for(group_id, partitions), request).await
             }
@@ -132,7 +134,7 @@ impl Groups {
 
     /// Whether another broker may have taken over as the group's coordinator. If this broker kept
     /// serving the group, members could keep partitions that the new coordinator assigns to others.
-    fn is_stale(&self, group_id: &str) -> bool {
+    fn is_stale_coordinator(&self, group_id: &str) -> bool {
         self.self_fencing.may_have_been_replaced()
             && offsets_partition(&self.images.load(), group_id)
                 .is_some_and(|it| self.self_fencing.is_stale_coordinator(it))
@@ -146,7 +148,7 @@ impl Groups {
 
     /// Buckets group ids by the `__consumer_offsets` partition that owns them.
     pub fn by_shard(&self, group_ids: Vec<Name>) -> BTreeMap<i32, Vec<Name>> {
-        let partitions = self.partitions().unwrap_or(1);
+        let partitions = self.offsets_partition_count().unwrap_or(1);
         let mut by_shard: BTreeMap<i32, Vec<Name>> = BTreeMap::new();
         for id in group_ids {
             by_shard.entry(partition_for(&id, partitions)).or_default().push(id);
@@ -155,7 +157,7 @@ impl Groups {
     }
 
     /// The number of partitions of the offsets topic, once it exists.
-    pub fn partitions(&self) -> Option<i32> {
+    pub fn offsets_partition_count(&self) -> Option<i32> {
         self.images.load().topics.get(OFFSETS_TOPIC).map(|it| it.partitions)
     }
 
@@ -187,14 +189,14 @@ fn config_of(settings: &Settings) -> Config {
             .get(setting!("offsets.retention.check.interval.ms")),
         offsets_commit_timeout_ms: i64::from(settings.get(setting!("offsets.commit.timeout.ms"))),
         consumer: consumer_config_of(settings),
-        ..Config::kafka()
+        ..Config::kafka_defaults()
     }
 }
 
 fn consumer_config_of(settings: &Settings) -> ConsumerConfig {
     let bounded = |keys: [Setting<i32>; 3]| {
         let [default, min, max] = keys.map(|key| settings.get(key));
-        Bounded { default, min, max }
+        BoundedSetting { default, min, max }
     };
     let assignors = settings.get(setting!("group.consumer.assignors")).into_iter().filter_map(|name| {
         let assignor = Assignor::from_setting(name);
@@ -229,7 +231,7 @@ fn consumer_config_of(settings: &Settings) -> ConsumerConfig {
         regex_refresh_interval_ms: settings
             .get(setting!("group.consumer.regex.refresh.interval.ms"))
             .into(),
-        ..Config::kafka().consumer
+        ..Config::kafka_defaults().consumer
     }
 }
 

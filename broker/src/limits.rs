@@ -76,14 +76,14 @@ pub const DECOMPRESSED_BYTES: usize = 64 << 20;
 /// How the process's open file limit is divided between log files and accepted connections. The
 /// remainder is for outgoing connections and for files that are open only briefly.
 #[derive(Clone, Copy, Debug)]
-pub struct Descriptors {
+pub struct FileDescriptorBudget {
     /// The file descriptors for segment and index files that stay open.
     pub segment_files: usize,
     /// The file descriptors for accepted connections, across all listeners.
     pub connections: usize,
 }
 
-impl Descriptors {
+impl FileDescriptorBudget {
     pub fn of_process() -> Self {
         let limit = procinfo::open_file_limit().unwrap_or(usize::MAX);
         let segment_files = (limit / 4).min(4_000);

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use crate::clock::now_ms;
 use crate::groups::Groups;
-use crate::replica::{Completion, Partition, ReplicaError, Replicas};
+use crate::replica::{Partition, ProduceCompletion, ReplicaError, Replicas};
 
 /// How long to wait for markers to replicate, since the request has no timeout field. The
 /// coordinator then retries, and a repeated marker is harmless.
@@ -38,14 +38,15 @@ pub async fn write_markers(
     request: WriteTxnMarkersRequest,
     requester: Requester,
 ) -> WriteTxnMarkersResponse {
-    let count = targets(&request).count();
-    let (completion, now_ms) = (Completion::new(count), now_ms());
+    let count = marker_partitions(&request).count();
+    let (completion, now_ms) = (ProduceCompletion::new(count), now_ms());
     let mut codes = vec![ErrorCode::RequestTimedOut; count];
     let mut for_groups = Vec::new();
-    for (slot, (marker, topic, index)) in targets(&request).enumerate() {
-        let hosted = find(replicas, image, topic, index);
+    for (slot, (marker, topic, index)) in marker_partitions(&request).enumerate() {
+        let hosted = find_partition(replicas, image, topic, index);
         if topic == OFFSETS_TOPIC && hosted.is_ok() {
-            for_groups.push(async move { (slot, complete_offsets(groups, index, marker).await) });
+            for_groups
+                .push(async move { (slot, write_offsets_marker(groups, index, marker).await) });
         } else if let Err(error) =
             hosted.and_then(|it| it.append_marker(None, &marker, Some((&completion, slot)), now_ms))
         {
@@ -61,19 +62,19 @@ pub async fn write_markers(
             }
         }
     }
-    completion.settle(None, Ok(()));
+    completion.complete_slot(None, Ok(()));
     let (completed, _) =
         join(join_all(for_groups), timeout(REPLICATION_TIMEOUT, completion.wait())).await;
     for (slot, code) in completed {
         codes[slot] = code;
     }
-    let results = targets(&request).enumerate().map(|(slot, (marker, topic, index))| {
-        let code = code_of(&completion, slot).unwrap_or(codes[slot]);
+    let results = marker_partitions(&request).enumerate().map(|(slot, (marker, topic, index))| {
+        let code = completion_error_code(&completion, slot).unwrap_or(codes[slot]);
         async move {
             if code != ErrorCode::InvalidProducerEpoch || requester == Requester::Client {
                 return code;
             }
-            let hosted = find(replicas, image, topic, index);
+            let hosted = find_partition(replicas, image, topic, index);
             skip_superseded(hosted, marker).await.unwrap_or_else(|error| error.code())
         }
     });
@@ -81,7 +82,7 @@ pub async fn write_markers(
     response(&request, || codes.next().expect("one code per partition"))
 }
 
-fn find(
+fn find_partition(
     replicas: &Replicas,
     image: &ClusterImage,
     topic: &str,
@@ -91,7 +92,7 @@ fn find(
     replicas.find(known.ok_or(ReplicaError::UnknownTopicOrPartition)?.id, index)
 }
 
-fn code_of(completion: &Completion, slot: usize) -> Option<ErrorCode> {
+fn completion_error_code(completion: &ProduceCompletion, slot: usize) -> Option<ErrorCode> {
     Some(completion.outcome(slot)?.map_or_else(|error| error.code(), |()| ErrorCode::None))
 }
 
@@ -103,7 +104,7 @@ async fn skip_superseded(
     marker: Marker,
 ) -> Result<ErrorCode, ReplicaError> {
     let partition = hosted?;
-    let Some(completion) = partition.await_superseding(&marker)? else {
+    let Some(completion) = partition.completion_if_superseded(&marker)? else {
         return Ok(ErrorCode::InvalidProducerEpoch);
     };
     tracing::warn!(
@@ -113,12 +114,12 @@ async fn skip_superseded(
         marker.producer_epoch
     );
     let _ = timeout(REPLICATION_TIMEOUT, completion.wait()).await;
-    Ok(code_of(&completion, 0).unwrap_or(ErrorCode::RequestTimedOut))
+    Ok(completion_error_code(&completion, 0).unwrap_or(ErrorCode::RequestTimedOut))
 }
 
 /// Passes a transaction marker for `__consumer_offsets` to the group coordinator, which writes the
 /// marker and commits or aborts the pending offsets.
-async fn complete_offsets(groups: &Groups, partition: i32, marker: Marker) -> ErrorCode {
+async fn write_offsets_marker(groups: &Groups, partition: i32, marker: Marker) -> ErrorCode {
     let Marker { producer_id, producer_epoch, coordinator_epoch, commit, transaction_version } =
         marker;
     let marker = coordinator_state::Marker {
@@ -138,7 +139,9 @@ async fn complete_offsets(groups: &Groups, partition: i32, marker: Marker) -> Er
 }
 
 /// Flattens a request into one item per marker, topic and partition.
-fn targets(request: &WriteTxnMarkersRequest) -> impl Iterator<Item = (Marker, &str, i32)> {
+fn marker_partitions(
+    request: &WriteTxnMarkersRequest,
+) -> impl Iterator<Item = (Marker, &str, i32)> {
     request.markers.iter().flat_map(|it| {
         let marker = Marker {
             producer_id: it.producer_id,

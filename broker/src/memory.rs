@@ -60,19 +60,19 @@ impl Memory {
         self.pool(length).waiting.load(Relaxed) > 0
     }
 
-    pub fn unsent(&self, bytes: usize) {
+    pub fn add_unsent_bytes(&self, bytes: usize) {
         self.unsent.fetch_add(bytes, Relaxed);
     }
 
-    pub fn sent(&self, bytes: usize) {
+    pub fn release_sent_bytes(&self, bytes: usize) {
         self.unsent.fetch_sub(bytes, Relaxed);
     }
 
     /// Reserves memory for a response that is yet to be built. Succeeds if `bytes` fits within the
     /// response memory limit, or if at most half of that limit is in use.
-    pub fn try_charge(&self, bytes: usize) -> Option<Charge> {
+    pub fn try_reserve_response(&self, bytes: usize) -> Option<ResponseReservation> {
         let used = self.unsent.fetch_add(bytes, Relaxed);
-        let charge = Charge { unsent: self.unsent.clone(), bytes };
+        let charge = ResponseReservation { unsent: self.unsent.clone(), bytes };
         (used + bytes.min(self.response_bytes_max / 2) <= self.response_bytes_max).then_some(charge)
     }
 
@@ -103,12 +103,12 @@ impl Memory {
 
 /// Memory reserved for one response out of `janus.queued.max.response.bytes`. It is released on
 /// drop.
-pub struct Charge {
+pub struct ResponseReservation {
     unsent: Arc<AtomicUsize>,
     bytes: usize,
 }
 
-impl Drop for Charge {
+impl Drop for ResponseReservation {
     fn drop(&mut self) {
         self.unsent.fetch_sub(self.bytes, Relaxed);
     }
@@ -273,10 +273,10 @@ mod tests {
     #[test]
     fn unsent_responses_over_the_total_limit_lower_the_connection_limits() {
         let memory = Memory::new(None, RESPONSE_BYTES);
-        memory.unsent(RESPONSE_BYTES);
+        memory.add_unsent_bytes(RESPONSE_BYTES);
         assert_eq!(memory.unsent_bytes_max(), RESPONSE_BYTES_UNDER_PRESSURE);
         assert_eq!(memory.fetch_bytes_max(50 << 20), RESPONSE_BYTES_UNDER_PRESSURE);
-        memory.sent(1);
+        memory.release_sent_bytes(1);
         assert_eq!(memory.unsent_bytes_max(), UNSENT_BYTES_PER_CONNECTION);
         assert_eq!(memory.fetch_bytes_max(50 << 20), 50 << 20);
     }

@@ -12,7 +12,7 @@ use config::{
 use metadata::control::AlterConfigs;
 use metadata::{ClusterImage, ConfigResource};
 use startup::{ListenerSecurity, Security};
-use tls::Trial;
+use tls::TestHandshake;
 use tokio::sync::watch;
 
 /// The prefixes of the dynamic config keys that affect listeners and connections.
@@ -20,7 +20,7 @@ const KEY_PREFIXES: [&str; 5] = ["listener", "max.connection", "principal.", "sa
 
 /// The dynamic values of the network config keys, as `[cluster-wide defaults, this broker's
 /// overrides]`.
-pub type Dynamic = [BTreeMap<String, String>; 2];
+pub type DynamicConfigs = [BTreeMap<String, String>; 2];
 
 pub struct Network {
     settings: Arc<Settings>,
@@ -88,31 +88,43 @@ impl Network {
         self.current.borrow().clone()
     }
 
-    pub fn dynamic(&self, image: &ClusterImage) -> Dynamic {
+    pub fn dynamic(&self, image: &ClusterImage) -> DynamicConfigs {
         [ConfigResource::BrokerDefault, ConfigResource::Broker(self.settings.node_id())].map(
             |resource| {
-                image.configs.get(&resource).map(|values| relevant(values)).unwrap_or_default()
+                image
+                    .configs
+                    .get(&resource)
+                    .map(|values| network_configs(values))
+                    .unwrap_or_default()
             },
         )
     }
 
     /// The dynamic network settings as they would be after `change`. `None` if it leaves them
     /// unchanged, or is malformed, in which case the controller rejects it.
-    pub fn preview(&self, image: &ClusterImage, change: &AlterConfigs) -> Option<Dynamic> {
+    pub fn preview_change(
+        &self,
+        image: &ClusterImage,
+        change: &AlterConfigs,
+    ) -> Option<DynamicConfigs> {
         let index = match change.resource {
             ConfigResource::BrokerDefault => 0,
             ConfigResource::Broker(_) => 1,
             _ => return None,
         };
         let mut dynamic = self.dynamic(image);
-        let after = relevant(&change.preview(&dynamic[index]).ok()?);
+        let after = network_configs(&change.preview(&dynamic[index]).ok()?);
         let before = std::mem::replace(&mut dynamic[index], after);
         (before != dynamic[index]).then_some(dynamic)
     }
 
     /// Checks that the `dynamic` network settings could be applied, and that new ports are free.
     /// Rejects keys that would have no effect, unless they are already in `stored`. Blocks.
-    pub fn validate(&self, stored: &Dynamic, dynamic: &Dynamic) -> Result<(), InvalidConfig> {
+    pub fn validate(
+        &self,
+        stored: &DynamicConfigs,
+        dynamic: &DynamicConfigs,
+    ) -> Result<(), InvalidConfig> {
         let (known, mut errors) = (self.ineffective_keys(stored), self.ineffective_keys(dynamic));
         errors.retain(|error| !known.contains(error));
         if !errors.is_empty() {
@@ -124,7 +136,7 @@ impl Network {
         };
         if let Some((old, new)) = inter_broker(&current).zip(inter_broker(&next)) {
             new.stores()
-                .check_replacement(old.stores(), Trial::ClientAndServer)
+                .check_replacement(old.stores(), TestHandshake::ClientAndServer)
                 .map_err(|error| InvalidConfig(error.to_string()))?;
         }
         for listener in next.listeners.values().map(|it| &it.listener) {
@@ -143,13 +155,13 @@ impl Network {
     }
 
     /// Applies the dynamic network settings to new connections. Blocks the calling thread.
-    pub fn apply(&self, dynamic: &Dynamic) -> Result<(), InvalidConfig> {
+    pub fn apply(&self, dynamic: &DynamicConfigs) -> Result<(), InvalidConfig> {
         let (settings, next) = self.prepare(dynamic)?;
         for ConfigError { reason, suggestion, .. } in self.ineffective_keys(dynamic) {
             tracing::warn!("dynamic configuration: {reason}; {suggestion}");
         }
         self.new_warnings(&settings).iter().for_each(|warning| tracing::warn!("{warning}"));
-        if let Some(listener) = self.registered.named(&self.registered.inter_broker) {
+        if let Some(listener) = self.registered.find_by_name(&self.registered.inter_broker) {
             self.security
                 .reconfigure_inter_broker(&settings, listener)
                 .map_err(|error| InvalidConfig(error.to_string()))?;
@@ -162,7 +174,7 @@ impl Network {
     /// retries without the dynamically configured listeners, which may conflict with an edited
     /// configuration file. If that also fails, returns the listeners that must stay closed, because
     /// their static configuration may be less secure. Blocks the calling thread.
-    pub fn fall_back(&self, mut dynamic: Dynamic) -> BTreeSet<String> {
+    pub fn fall_back(&self, mut dynamic: DynamicConfigs) -> BTreeSet<String> {
         for values in &mut dynamic {
             values.remove("listeners");
             values.remove("listener.security.protocol.map");
@@ -195,7 +207,7 @@ impl Network {
         warnings
     }
 
-    fn ineffective_keys(&self, [default, own]: &Dynamic) -> Vec<ConfigError> {
+    fn ineffective_keys(&self, [default, own]: &DynamicConfigs) -> Vec<ConfigError> {
         let settings = self.settings.with_dynamic(default, own);
         let wanted = Listeners::of_broker(&settings, &config::host_name());
         let listeners = wanted.as_ref().unwrap_or(&self.registered);
@@ -204,7 +216,7 @@ impl Network {
 
     fn prepare(
         &self,
-        [default, own]: &Dynamic,
+        [default, own]: &DynamicConfigs,
     ) -> Result<(DynamicSettings, NetworkConfig), ConfigErrors> {
         let settings = self.settings.with_dynamic(default, own);
         let wanted = Listeners::of_broker(&settings, &config::host_name())?;
@@ -214,7 +226,7 @@ impl Network {
             .registered
             .listeners
             .iter()
-            .find(|it| wanted.named(&it.name) != Some(it))
+            .find(|it| wanted.find_by_name(&it.name) != Some(it))
             .map(|it| &it.name);
         let controller = (wanted.controller_protocol != self.registered.controller_protocol)
             .then_some(&wanted.controller);
@@ -239,7 +251,7 @@ impl Network {
             let config = ListenerConfig {
                 listener: listener.clone(),
                 is_inter_broker: listener.name == self.registered.inter_broker,
-                security: self.security.listener(settings, listener, previous)?,
+                security: self.security.load_listener(settings, listener, previous)?,
                 limits: Limits::new(|key| settings.listener_override(&listener.name, key)),
             };
             listeners.insert(listener.name.clone(), Arc::new(config));
@@ -268,7 +280,7 @@ impl Network {
         let reloader = &self.security.reloader;
         for name in self.config().listeners.keys() {
             if next.listeners.get(name).is_none_or(|it| it.security.tls.is_none()) {
-                reloader.forget(name);
+                reloader.unwatch(name);
             }
         }
         for (name, config) in &next.listeners {
@@ -276,7 +288,7 @@ impl Network {
                 reloader.watch(
                     name,
                     acceptor.stores(),
-                    config.is_inter_broker.then_some(Trial::ClientAndServer),
+                    config.is_inter_broker.then_some(TestHandshake::ClientAndServer),
                 );
             }
         }
@@ -293,7 +305,7 @@ impl Limits {
     }
 }
 
-fn relevant(values: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+fn network_configs(values: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let values =
         values.iter().filter(|(key, _)| KEY_PREFIXES.iter().any(|prefix| key.starts_with(prefix)));
     values.map(|(key, value)| (key.clone(), value.clone())).collect()

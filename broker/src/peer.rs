@@ -19,13 +19,13 @@ use kafka::messages::{
 };
 use kafka::{ErrorCode, Request, Str};
 use metadata::{BrokerId, ClusterImage};
-use telemetry::LogLimit;
+use telemetry::LogRateLimiter;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::blocking;
 use crate::clock::now_ms;
-use crate::control::Images;
+use crate::control::ImagePublisher;
 
 /// The SASL mechanism that only brokers use.
 pub const MECHANISM: &str = "JANUS";
@@ -56,7 +56,7 @@ pub struct PeerSecurity {
     /// Whether the listener serves no request before a SASL login.
     pub has_sasl: bool,
     pub login: Option<Login>,
-    pub log: LogLimit,
+    pub log: LogRateLimiter,
 }
 
 /// A failed request to another broker. The caller reconnects, looking up the current leader first.
@@ -132,15 +132,15 @@ impl PeerConnection {
         let stream = match &options.security.tls {
             None => socket.into(),
             Some(tls) => {
-                let handshake = tls.connect(&advertised(options, image, to)?.host, socket);
+                let handshake = tls.connect(&advertised_listener(options, image, to)?.host, socket);
                 timeout(TLS_TIMEOUT, handshake).await.map_err(|_| PeerError::TimedOut)??
             }
         };
-        let mut connection = Self::over(stream, options.me);
+        let mut connection = Self::from_stream(stream, options.me);
         if let Some(login) = &options.security.login {
             connection.log_in(login.clone()).await?;
         }
-        match connection.identify(options, to).await? {
+        match connection.verify_identity(options, to).await? {
             Some(found) => Err(PeerError::WrongPeer { endpoint: endpoint.into(), found }),
             None => Ok(connection),
         }
@@ -150,12 +150,12 @@ impl PeerConnection {
         let mechanism = Str::from_static(login.mechanism().name());
         let started = blocking::run(move || login.start(now_ms(), tls::http::fetch));
         let (mut exchange, first) = started.await.map_err(io::Error::other)??;
-        accepted(self.call(&SaslHandshakeRequest { mechanism }, 1).await?.error_code)?;
+        check_error_code(self.call(&SaslHandshakeRequest { mechanism }, 1).await?.error_code)?;
         let mut next = Some(first);
         while let Some(message) = next {
             let response =
                 self.call(&SaslAuthenticateRequest { auth_bytes: message.into() }, 2).await?;
-            accepted(response.error_code)?;
+            check_error_code(response.error_code)?;
             next = exchange.step(&response.auth_bytes)?;
         }
         Ok(())
@@ -163,7 +163,7 @@ impl PeerConnection {
 
     /// Authenticates as this broker and verifies the peer's cluster id and node id, in two round
     /// trips. Returns a description of any mismatch.
-    async fn identify(
+    async fn verify_identity(
         &mut self,
         options: &PeerOptions,
         expected: BrokerId,
@@ -182,7 +182,7 @@ impl PeerConnection {
         .await?;
         if checks_cluster {
             let cluster = self.receive::<DescribeClusterRequest>(0).await?;
-            accepted(cluster.error_code)?;
+            check_error_code(cluster.error_code)?;
             if *cluster.cluster_id != *options.cluster_id {
                 return Ok(Some(format!(
                     "it belongs to cluster {}",
@@ -190,7 +190,7 @@ impl PeerConnection {
                 )));
             }
         }
-        accepted(self.receive::<SaslHandshakeRequest>(1).await?.error_code)?;
+        check_error_code(self.receive::<SaslHandshakeRequest>(1).await?.error_code)?;
         let token = options.security.credentials.token_text(Role::Broker, options.me);
         self.send(&SaslAuthenticateRequest { auth_bytes: token.into() }, 2, CONNECT_TIMEOUT)
             .await?;
@@ -203,17 +203,17 @@ impl PeerConnection {
         };
         let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
         self.send(&request, 1, CONNECT_TIMEOUT).await?;
-        accepted(self.receive::<SaslAuthenticateRequest>(2).await?.error_code)?;
+        check_error_code(self.receive::<SaslAuthenticateRequest>(2).await?.error_code)?;
         let node = self.receive::<DescribeConfigsRequest>(1).await?.results.pop();
         let node = node.ok_or_else(|| PeerError::Garbled("no DescribeConfigs result".into()))?;
         if node.error_code == ErrorCode::InvalidRequest.code() {
             let message = node.error_message.unwrap_or_default();
             return Ok(Some(format!("it responded: {}", message.escape_debug())));
         }
-        accepted(node.error_code).map(|()| None)
+        check_error_code(node.error_code).map(|()| None)
     }
 
-    fn over(stream: tls::Stream, me: BrokerId) -> Self {
+    fn from_stream(stream: tls::Stream, me: BrokerId) -> Self {
         Self {
             stream,
             received: BytesMut::new(),
@@ -295,7 +295,7 @@ impl PeerConnection {
 
 /// Resolves the names of all servers as they appear in the metadata, so that a failover to a server
 /// that this broker has never contacted does not wait for DNS.
-pub(crate) async fn prefetch_addresses(options: PeerOptions, images: Images) {
+pub(crate) async fn prefetch_addresses(options: PeerOptions, images: ImagePublisher) {
     let mut changes = images.changes();
     loop {
         let image = images.load();
@@ -323,10 +323,11 @@ fn endpoint(
     if let Some(mapped) = options.addresses.get(&to) {
         return Ok(mapped.clone());
     }
-    advertised(options, image, to).map(|listener| format!("{}:{}", listener.host, listener.port))
+    advertised_listener(options, image, to)
+        .map(|listener| format!("{}:{}", listener.host, listener.port))
 }
 
-fn advertised<'a>(
+fn advertised_listener<'a>(
     options: &PeerOptions,
     image: &'a ClusterImage,
     to: BrokerId,
@@ -337,7 +338,7 @@ fn advertised<'a>(
     listener.ok_or_else(|| PeerError::NoAddress(to, name.clone()))
 }
 
-fn accepted(code: i16) -> Result<(), PeerError> {
+fn check_error_code(code: i16) -> Result<(), PeerError> {
     match ErrorCode::from(code) {
         ErrorCode::None => Ok(()),
         code => Err(PeerError::Refused(code)),
@@ -355,7 +356,7 @@ mod tests {
     async fn a_request_times_out_even_if_receive_is_cancelled_repeatedly() {
         let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let stream = TcpStream::connect(silent.local_addr().unwrap()).await.unwrap();
-        let mut connection = PeerConnection::over(stream.into(), 1);
+        let mut connection = PeerConnection::from_stream(stream.into(), 1);
         let time_limit = Duration::from_millis(100);
         connection.send(&FetchRequest::default(), 17, time_limit).await.unwrap();
         let response = loop {

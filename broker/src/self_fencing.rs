@@ -13,7 +13,7 @@ use mutants::Mutant;
 
 use crate::clock::monotonic_ms;
 use crate::control::Membership;
-use crate::replica::Contacts;
+use crate::replica::FollowerFetchTimes;
 
 /// The time allowed between a Fetch response and the follower's next request, before the follower
 /// counts as no longer fetching.
@@ -25,15 +25,19 @@ pub struct SelfFencing {
     is_enabled: bool,
     silence_max_ms: i64,
     membership: Membership,
-    contacts: Arc<Contacts>,
+    contacts: Arc<FollowerFetchTimes>,
 }
 
 impl SelfFencing {
-    pub fn new(settings: &Settings, membership: Membership, contacts: Arc<Contacts>) -> Self {
+    pub fn new(
+        settings: &Settings,
+        membership: Membership,
+        contacts: Arc<FollowerFetchTimes>,
+    ) -> Self {
         Self {
             me: settings.node_id(),
             is_enabled: settings.get(setting!("janus.self.fencing")),
-            silence_max_ms: settings.get(setting!("replica.fetch.wait.max.ms").long())
+            silence_max_ms: settings.get(setting!("replica.fetch.wait.max.ms").widen_to_i64())
                 + SILENCE_SLACK_MS,
             membership,
             contacts,
@@ -51,7 +55,7 @@ impl SelfFencing {
     /// Whether this broker leads a partition according to its metadata, but no other ISR member
     /// fetches from it.
     pub fn has_lost_followers(&self, partition: &Partition) -> bool {
-        has_lost_followers(partition, self.me, &[], |id| self.fetches(id))
+        has_lost_followers(partition, self.me, &[], |id| self.has_fetched_recently(id))
     }
 
     /// Whether this broker may have been replaced as the coordinator for `partition`, an internal
@@ -62,14 +66,15 @@ impl SelfFencing {
     /// so no failed write would reveal that it was replaced.
     pub fn is_stale_coordinator(&self, partition: &Partition) -> bool {
         let since_ms = monotonic_ms() - 2 * self.silence_max_ms;
-        let follows = |id| self.fetches(id) && self.contacts.keeps_fetching(id, since_ms);
+        let follows =
+            |id| self.has_fetched_recently(id) && self.contacts.keeps_fetching(id, since_ms);
         self.may_have_been_replaced()
             && has_lost_followers(partition, self.me, &partition.elr, follows)
     }
 
-    fn fetches(&self, broker: BrokerId) -> bool {
+    fn has_fetched_recently(&self, broker: BrokerId) -> bool {
         let since_ms = monotonic_ms() - self.silence_max_ms;
-        self.contacts.last_ms(broker).is_some_and(|last_ms| last_ms >= since_ms)
+        self.contacts.last_fetch_ms(broker).is_some_and(|last_ms| last_ms >= since_ms)
     }
 }
 

@@ -9,7 +9,7 @@ const MEMORY_SHARES: [(Setting<i64>, u64); 5] = [
     (setting!("queued.max.request.bytes"), 8),
     (setting!("janus.queued.max.response.bytes"), 8),
     (setting!("log.cleaner.dedupe.buffer.size").allow_static(), 16),
-    (setting!("fetch.max.bytes").long(), 32),
+    (setting!("fetch.max.bytes").widen_to_i64(), 32),
     (setting!("janus.log.tail.cache.bytes"), 64),
 ];
 const BUDGET_BYTES_MIN: u64 = 1 << 20;
@@ -61,9 +61,9 @@ pub fn blocking_threads(settings: &Settings) -> usize {
 /// Formats the thread counts and memory budgets as one log line.
 pub(crate) fn describe(settings: &Settings) -> String {
     let threads = [
-        setting!("num.network.threads").long(),
-        setting!("num.io.threads").long().allow_static(),
-        setting!("num.replica.fetchers").long().allow_static(),
+        setting!("num.network.threads").widen_to_i64(),
+        setting!("num.io.threads").widen_to_i64().allow_static(),
+        setting!("num.replica.fetchers").widen_to_i64().allow_static(),
     ];
     let keys = threads.into_iter().chain(MEMORY_SHARES.map(|(key, _)| key));
     keys.map(|key| format!("{key}={}", settings.get(key))).collect::<Vec<_>>().join(", ")
@@ -73,7 +73,7 @@ pub(crate) fn describe(settings: &Settings) -> String {
 mod tests {
     use super::*;
 
-    fn adapted(text: &str, cores: usize, memory_mib: u64) -> Settings {
+    fn adapted_settings(text: &str, cores: usize, memory_mib: u64) -> Settings {
         let mut settings = Settings::from_text(&format!("node.id=1\n{text}"), "file", &[]).unwrap();
         Resources { cores, memory_bytes: Some(memory_mib << 20) }.adapt_defaults(&mut settings);
         settings
@@ -93,23 +93,23 @@ mod tests {
     }
 
     #[test]
-    fn threads_follow_the_cores() {
-        assert_eq!(threads(&adapted("", 2, 4096)), [2, 8, 1]);
-        assert_eq!(threads(&adapted("", 16, 4096)), [16, 32, 4]);
-        assert_eq!(threads(&adapted("", 96, 4096)), [96, 192, 8]);
+    fn thread_counts_scale_with_the_cores() {
+        assert_eq!(threads(&adapted_settings("", 2, 4096)), [2, 8, 1]);
+        assert_eq!(threads(&adapted_settings("", 16, 4096)), [16, 32, 4]);
+        assert_eq!(threads(&adapted_settings("", 96, 4096)), [96, 192, 8]);
     }
 
     #[test]
     fn budgets_shrink_with_the_memory_limit() {
-        assert_eq!(budgets_mib(&adapted("", 2, 65_536)), [256, 256, 128, 55, 32]);
-        assert_eq!(budgets_mib(&adapted("", 2, 256)), [32, 32, 16, 8, 4]);
-        assert_eq!(budgets_mib(&adapted("", 2, 1)), [1; 5]);
+        assert_eq!(budgets_mib(&adapted_settings("", 2, 65_536)), [256, 256, 128, 55, 32]);
+        assert_eq!(budgets_mib(&adapted_settings("", 2, 256)), [32, 32, 16, 8, 4]);
+        assert_eq!(budgets_mib(&adapted_settings("", 2, 1)), [1; 5]);
     }
 
     #[test]
     fn explicit_values_are_obeyed() {
         let text = "num.network.threads=24\nnum.io.threads=1\nqueued.max.request.bytes=-1";
-        let settings = adapted(text, 2, 256);
+        let settings = adapted_settings(text, 2, 256);
         assert_eq!(threads(&settings), [24, 1, 6]);
         assert_eq!(settings.get(setting!("queued.max.request.bytes")), -1);
         assert!(!settings.is_set(setting!("num.replica.fetchers")));

@@ -46,7 +46,7 @@ impl Throttle {
 
     /// Shortens the throttle time if a quota was raised or removed. A lower quota does not extend
     /// it.
-    pub fn review(&self, quota: impl Fn(QuotaKey, &str) -> Option<f64>) {
+    pub fn recompute(&self, quota: impl Fn(QuotaKey, &str) -> Option<f64>) {
         let (now_ms, mut violations) = (monotonic_ms(), self.violations());
         for (key, violation) in violations.iter_mut().filter(|(_, it)| it.until_ms > now_ms) {
             let rate = quota(*key, &violation.client_id);
@@ -79,11 +79,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_throttle_time_follows_its_own_quota() {
+    fn a_throttle_time_is_shortened_only_by_a_change_of_its_own_quota() {
         let (throttle, key) = (Throttle::default(), QuotaKey::ProducerByteRate);
         throttle.extend(key, "app", Some(10.0), Duration::from_secs(8 * 3600));
         for (rate, hours) in [(Some(10.0), 8), (Some(40.0), 2), (Some(1.0), 2), (None, 0)] {
-            throttle.review(|asked, client_id| rate.filter(|_| (asked, client_id) == (key, "app")));
+            throttle
+                .recompute(|asked, client_id| rate.filter(|_| (asked, client_id) == (key, "app")));
             assert_eq!(throttle.remaining().unwrap_or_default().as_secs().div_ceil(3600), hours);
         }
     }

@@ -45,6 +45,6 @@ impl From<Failure> for StoreError {
 }
 
 /// Reads a setting whose validation rejects negative values.
-pub fn positive(settings: &Settings, key: Setting<i64>) -> u64 {
+pub fn non_negative_setting(settings: &Settings, key: Setting<i64>) -> u64 {
     settings.get(key).max(0).unsigned_abs()
 }

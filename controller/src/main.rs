@@ -12,14 +12,14 @@ use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::{error, info, warn};
 
-use config::directory::{self, DirectoryError, FormattedDirectory, Marker};
-use config::{Role, Server, Setting, Settings, pinned_features, setting};
+use config::directory::{self, DirectoryError, FormattedDirectory, RemovalDetector};
+use config::{Role, ServerConfig, Setting, Settings, pinned_features, setting};
 use controller_core::access::AccessOptions;
-use controller_core::driver::{Balance, Options};
+use controller_core::driver::{LeaderBalanceOptions, Options};
 use controller_core::identity::CheckpointFile;
 use controller_core::node::Node;
 use controller_core::switch::StoreMultiplexer;
-use janus_controller::{ControllerStores, Failure, advertised, positive, raft};
+use janus_controller::{ControllerStores, Failure, advertised, non_negative_setting, raft};
 use metadata::features::{Build, Levels, TABLE};
 use metadata::{Controller, ControllerId, Defaults, Store, Uuid};
 use metadata_raft::Groups;
@@ -74,7 +74,7 @@ pub(crate) fn main() -> ExitCode {
     }
 }
 
-async fn run(server: &Server) -> Result<(), Failure> {
+async fn run(server: &ServerConfig) -> Result<(), Failure> {
     recorder::record(recorder::Event::Started);
     let settings = &server.settings;
     settings.warnings().iter().for_each(|warning| warn!("{warning}"));
@@ -92,7 +92,7 @@ async fn run(server: &Server) -> Result<(), Failure> {
     let me = Controller {
         id: settings.node_id(),
         incarnation: Uuid::new_v4(),
-        endpoint: config::address::endpoint(&advertised::host(settings, listener), port),
+        endpoint: config::address::format_host_port(&advertised::host(settings, listener), port),
         directory_id: directory.directory_id,
     };
     info!(
@@ -118,7 +118,7 @@ async fn run(server: &Server) -> Result<(), Failure> {
     });
     let hint = stores.hint()?;
     let initial_users = stores.initial_users(&hint)?;
-    let home = stores.open_store(&hint.home_to_open(), hint.generation).await?;
+    let home = stores.open_store(&hint.store_to_open(), hint.generation).await?;
     if matches!(&hint.home, Store::Raft { voters, .. } if voters.iter().all(|it| it.id != me.id)) {
         tokio::spawn(raft::warn_without_quorum(Arc::downgrade(&home), me.clone()));
     }
@@ -137,8 +137,8 @@ async fn run(server: &Server) -> Result<(), Failure> {
     };
     info!("Started controller {} on {endpoint}, listening on {bound}", settings.node_id());
     tokio::select! {
-        ended = node.run_in(socket, multiplexer, stop) => ended?,
-        error = replaced(directory.marker()) => return Err(Failure::Runtime(error.into())),
+        ended = node.run_with_multiplexer(socket, multiplexer, stop) => ended?,
+        error = wait_until_directory_replaced(directory.removal_detector()) => return Err(Failure::Runtime(error.into())),
     }
     info!("Stopped controller {}", settings.node_id());
     Ok(())
@@ -153,10 +153,11 @@ fn node(
     addresses: BTreeMap<ControllerId, String>,
     metrics_endpoints: Vec<telemetry::Endpoint>,
 ) -> Node {
-    let balance = settings.get(setting!("auto.leader.rebalance.enable")).then(|| Balance {
-        interval: seconds(settings, setting!("leader.imbalance.check.interval.seconds")),
-        imbalance_percentage: settings.get(setting!("leader.imbalance.per.broker.percentage")),
-    });
+    let balance =
+        settings.get(setting!("auto.leader.rebalance.enable")).then(|| LeaderBalanceOptions {
+            interval: seconds(settings, setting!("leader.imbalance.check.interval.seconds")),
+            imbalance_percentage: settings.get(setting!("leader.imbalance.per.broker.percentage")),
+        });
     let options = Options {
         cluster_id: directory.cluster_id.to_string(),
         me,
@@ -179,8 +180,14 @@ fn node(
     };
     Node {
         options,
-        heartbeat_interval: milliseconds(settings, setting!("broker.heartbeat.interval.ms").long()),
-        session_timeout: milliseconds(settings, setting!("broker.session.timeout.ms").long()),
+        heartbeat_interval: milliseconds(
+            settings,
+            setting!("broker.heartbeat.interval.ms").widen_to_i64(),
+        ),
+        session_timeout: milliseconds(
+            settings,
+            setting!("broker.session.timeout.ms").widen_to_i64(),
+        ),
         secret: security.secret.clone(),
         tls: security.controllers.clone(),
         metrics_endpoints,
@@ -200,9 +207,9 @@ fn open_directory(settings: &Settings) -> Result<FormattedDirectory, Failure> {
 }
 
 /// Waits until the controller's data directory has been removed or replaced on disk.
-async fn replaced(marker: Marker) -> DirectoryError {
+async fn wait_until_directory_replaced(marker: RemovalDetector) -> DirectoryError {
     loop {
-        tokio::time::sleep(Marker::CHECK_INTERVAL).await;
+        tokio::time::sleep(RemovalDetector::CHECK_INTERVAL).await;
         let marker = marker.clone();
         if let Ok(Err(error)) = tokio::task::spawn_blocking(move || marker.check()).await {
             return error;
@@ -218,9 +225,9 @@ fn read_pinned_features(directory: &FormattedDirectory) -> Result<Levels, Failur
 }
 
 fn milliseconds(settings: &Settings, key: Setting<i64>) -> Duration {
-    Duration::from_millis(positive(settings, key))
+    Duration::from_millis(non_negative_setting(settings, key))
 }
 
 fn seconds(settings: &Settings, key: Setting<i64>) -> Duration {
-    Duration::from_secs(positive(settings, key))
+    Duration::from_secs(non_negative_setting(settings, key))
 }

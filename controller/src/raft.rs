@@ -20,7 +20,7 @@ use metadata::{
 use metadata_raft::{Addresses, OpenError, QuorumError, RaftConfig, RaftStore, Voter};
 use startup::Security;
 
-use crate::{Failure, positive};
+use crate::{Failure, non_negative_setting};
 
 /// The delay before a controller first warns that it belongs to no quorum. The warning repeats
 /// every `NO_QUORUM_INTERVAL`.
@@ -59,11 +59,13 @@ pub fn configuration(
     security: &Security,
     addresses: &BTreeMap<ControllerId, String>,
 ) -> Result<RaftConfig, Failure> {
-    let election_timeout_ms =
-        positive(settings, setting!("controller.quorum.election.timeout.ms").long());
+    let election_timeout_ms = non_negative_setting(
+        settings,
+        setting!("controller.quorum.election.timeout.ms").widen_to_i64(),
+    );
     // Kafka sets the snapshot interval in bytes. Convert it to raft entries of about 2 KiB each.
     let snapshot_bytes =
-        positive(settings, setting!("metadata.log.max.record.bytes.between.snapshots"));
+        non_negative_setting(settings, setting!("metadata.log.max.record.bytes.between.snapshots"));
     let bootstrap_servers = settings.get(setting!("controller.quorum.bootstrap.servers"));
     Ok(RaftConfig {
         node_id: me.id,
@@ -109,7 +111,7 @@ impl Quorum for RaftQuorum {
         self.0.transfer_leadership(to).await.map_err(store_error)
     }
 
-    async fn change(&self, change: QuorumChange) -> Result<(), StoreError> {
+    async fn change_voters(&self, change: QuorumChange) -> Result<(), StoreError> {
         let changed = match change {
             QuorumChange::Add { id, endpoint } => {
                 self.0.add_voter(Voter { id, endpoint, directory_id: None }).await

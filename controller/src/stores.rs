@@ -20,10 +20,10 @@ use config::directory::FormattedDirectory;
 use config::initial_users::{self, InitialUser};
 use config::{Settings, setting};
 use controller_core::quorum::{Quorum, StoreError};
-use controller_core::switch::Stores;
+use controller_core::switch::StoreProvider;
 use grpc::ZnodeLease;
-use metadata::switch::{FIRST_GENERATION, Hint, InitialVoter};
-use metadata::target::Contents;
+use metadata::switch::{FIRST_GENERATION, InitialVoter, StoreHint};
+use metadata::target::TargetContents;
 use metadata::{ClusterImage, Controller, ControllerId, Store, Uuid};
 use metadata_raft::{Groups, RaftConfig, Voter};
 use startup::Security;
@@ -38,7 +38,7 @@ const COPIED_EXTENSION: &str = "copied";
 #[derive(Serialize, Deserialize)]
 struct HintFile {
     #[serde(flatten)]
-    hint: Hint,
+    hint: StoreHint,
     /// The value of `zookeeper.connect` when this file was written, used to detect a later config
     /// change. Absent in files that older releases wrote.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -58,7 +58,7 @@ pub struct ControllerStores {
 
 impl ControllerStores {
     /// Returns which store holds the metadata, from `coordination.json` or else the configuration.
-    pub fn hint(&self) -> Result<Hint, Failure> {
+    pub fn hint(&self) -> Result<StoreHint, Failure> {
         let path = self.directory.path.join(FILE);
         match fs::read_to_string(&path) {
             Ok(text) => {
@@ -70,8 +70,8 @@ impl ControllerStores {
                 Ok(self.with_new_ensemble(hint_file))
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let home = self.configured();
-                Ok(Hint { generation: FIRST_GENERATION, home, target: None, lost_before: 0 })
+                let home = self.configured_store();
+                Ok(StoreHint { generation: FIRST_GENERATION, home, target: None, lost_before: 0 })
             }
             Err(error) => {
                 Err(Failure::Runtime(anyhow!(error).context(format!("read {}", path.display()))))
@@ -81,7 +81,7 @@ impl ControllerStores {
 
     /// Returns the saved metadata location, with a new ensemble address if the operator has changed
     /// `zookeeper.connect` since it was saved.
-    fn with_new_ensemble(&self, hint_file: HintFile) -> Hint {
+    fn with_new_ensemble(&self, hint_file: HintFile) -> StoreHint {
         let HintFile { mut hint, zookeeper_connect } = hint_file;
         if zookeeper_connect.is_none()
             && let Err(error) = self.write_hint(&hint)
@@ -99,7 +99,7 @@ impl ControllerStores {
 
     /// Reads the SCRAM users created by `janus format --add-scram`. Fails if their credentials
     /// would have to be stored in ZooKeeper although the settings forbid that.
-    pub fn initial_users(&self, hint: &Hint) -> Result<Vec<InitialUser>, Failure> {
+    pub fn initial_users(&self, hint: &StoreHint) -> Result<Vec<InitialUser>, Failure> {
         let users = initial_users::read(&self.directory.path).map_err(Failure::configuration)?;
         let starts_in_zookeeper =
             hint.generation == FIRST_GENERATION && matches!(hint.home, Store::ZooKeeper { .. });
@@ -112,12 +112,12 @@ impl ControllerStores {
         Ok(users)
     }
 
-    /// Saves which store holds the metadata. This is the blocking form of [`Stores::remember`].
-    pub fn write_hint(&self, hint: &Hint) -> io::Result<()> {
+    /// Saves which store holds the metadata. This is the blocking form of [`StoreProvider::persist_hint`].
+    pub fn write_hint(&self, hint: &StoreHint) -> io::Result<()> {
         write(&self.directory.path, &self.hint_file(hint))
     }
 
-    fn hint_file(&self, hint: &Hint) -> HintFile {
+    fn hint_file(&self, hint: &StoreHint) -> HintFile {
         let zookeeper_connect = self.zookeeper_connect().unwrap_or_default().to_owned();
         HintFile { hint: hint.clone(), zookeeper_connect: Some(zookeeper_connect) }
     }
@@ -126,7 +126,7 @@ impl ControllerStores {
         self.settings.get(setting!("zookeeper.connect")).filter(|it| !it.is_empty())
     }
 
-    fn configured(&self) -> Store {
+    fn configured_store(&self) -> Store {
         if let Some(connect) = self.zookeeper_connect() {
             return Store::ZooKeeper { connect: connect.to_owned() };
         }
@@ -145,7 +145,7 @@ impl ControllerStores {
     ) -> Result<Arc<dyn Quorum>, Failure> {
         match store {
             Store::Raft { group, voters } => {
-                self.remove_left_groups(*group);
+                self.remove_unused_groups(*group);
                 let store = raft::open(self.raft_config(*group, voters, generation)?).await?;
                 store.register_in(&self.groups);
                 Ok(Arc::new(raft::RaftQuorum(Arc::new(store))))
@@ -205,7 +205,7 @@ impl ControllerStores {
 
     /// Deletes or renames the log directories of raft groups that the cluster no longer uses. The
     /// cluster's first group is kept, because it belongs to the configured quorum.
-    pub fn remove_left_groups(&self, opening: Uuid) {
+    pub fn remove_unused_groups(&self, opening: Uuid) {
         let Ok(hint) = self.hint() else { return };
         let stores = [Some(hint.home), hint.target];
         let needed = stores.into_iter().flatten().filter_map(|store| match store {
@@ -215,7 +215,7 @@ impl ControllerStores {
         let needed: Vec<PathBuf> = needed.chain([self.group_directory(opening)]).collect();
         let groups = group_directories(&self.directory.path).unwrap_or_default();
         for path in groups.iter().filter(|path| !needed.contains(path)) {
-            if let Err(error) = retire(path) {
+            if let Err(error) = retire_group_directory(path) {
                 warn!("Cannot remove {}: {error}", path.display());
             }
         }
@@ -238,7 +238,7 @@ fn group_directories(directory: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// Deletes the raft log directory of a quorum that is no longer used, if a mode switch has copied
 /// its metadata to another store. Otherwise only renames the directory.
-fn retire(group: &Path) -> io::Result<()> {
+fn retire_group_directory(group: &Path) -> io::Result<()> {
     // Remove the checkpoint first, or the raft store would treat the missing directory as lost
     // data.
     remove_if_present(&group.with_extension("checkpoint"))?;
@@ -268,7 +268,7 @@ fn remove_if_present(path: &Path) -> io::Result<()> {
 /// (the new metadata location) completes a mode switch, the previous store's log is marked, because
 /// the new store has a verified copy. If `hint` records a recovery, all markers are removed,
 /// because the store that held the copies was lost.
-fn update_proofs(directory: &Path, hint: &Hint) -> io::Result<()> {
+fn update_copied_markers(directory: &Path, hint: &StoreHint) -> io::Result<()> {
     let stored = fs::read(directory.join(FILE)).ok();
     let stored = stored.and_then(|bytes| serde_json::from_slice::<HintFile>(&bytes).ok());
     let Some(before) = stored.map(|it| it.hint).filter(|it| it.lost_before == hint.lost_before)
@@ -290,12 +290,12 @@ fn update_proofs(directory: &Path, hint: &Hint) -> io::Result<()> {
 }
 
 #[async_trait]
-impl Stores for ControllerStores {
+impl StoreProvider for ControllerStores {
     async fn open(&self, store: &Store, generation: u32) -> Result<Arc<dyn Quorum>, StoreError> {
         Ok(self.open_store(store, generation).await?)
     }
 
-    fn alone(&self) -> Store {
+    fn single_voter_store(&self) -> Store {
         let initial_voter = InitialVoter { id: self.me.id, endpoint: self.me.endpoint.clone() };
         Store::Raft { group: Uuid::new_v4(), voters: vec![initial_voter] }
     }
@@ -307,19 +307,24 @@ impl Stores for ControllerStores {
         Ok(metadata_zookeeper::check(&config).await.map_err(zookeeper::failure)?)
     }
 
-    async fn inspect(&self, store: &Store) -> Result<Contents, StoreError> {
+    async fn inspect(&self, store: &Store) -> Result<TargetContents, StoreError> {
         // Report a raft target as empty, because a switch always creates a new raft group.
-        let Store::ZooKeeper { connect } = store else { return Ok(Contents::default()) };
+        let Store::ZooKeeper { connect } = store else { return Ok(TargetContents::default()) };
         let config = self.zookeeper_config(connect, FIRST_GENERATION);
         Ok(metadata_zookeeper::contents(&config).await.map_err(zookeeper::failure)?)
     }
 
-    async fn fits(&self, store: &Store, image: Arc<ClusterImage>) -> Result<(), StoreError> {
+    async fn check_image_fits(
+        &self,
+        store: &Store,
+        image: Arc<ClusterImage>,
+    ) -> Result<(), StoreError> {
         let Store::ZooKeeper { .. } = store else { return Ok(()) };
         if !image.credentials.is_empty() && !zookeeper::allows_credentials(&self.settings) {
             return Err(StoreError::rejected(metadata_zookeeper::UnprotectedCredentials));
         }
-        let fits = tokio::task::spawn_blocking(move || metadata_zookeeper::fits(&image));
+        let fits =
+            tokio::task::spawn_blocking(move || metadata_zookeeper::check_image_fits(&image));
         fits.await.map_err(StoreError::unavailable)?.map_err(StoreError::rejected)
     }
 
@@ -329,7 +334,7 @@ impl Stores for ControllerStores {
         }
     }
 
-    async fn remember(&self, hint: &Hint) -> Result<(), StoreError> {
+    async fn persist_hint(&self, hint: &StoreHint) -> Result<(), StoreError> {
         let (directory, hint_file) = (self.directory.path.clone(), self.hint_file(hint));
         let written = tokio::task::spawn_blocking(move || write(&directory, &hint_file));
         let written = written.await.map_err(io::Error::other).flatten();
@@ -338,7 +343,7 @@ impl Stores for ControllerStores {
             .map_err(|error| Failure::Runtime(error).into())
     }
 
-    fn znodes(&self, store: &Store) -> Vec<ZnodeLease> {
+    fn broker_lease_znodes(&self, store: &Store) -> Vec<ZnodeLease> {
         match store {
             Store::Raft { .. } => Vec::new(),
             Store::ZooKeeper { connect } => {
@@ -353,7 +358,7 @@ impl Stores for ControllerStores {
         Routes::new(self.groups.service(self.security.secret.clone(), &cluster_id))
     }
 
-    fn controllers(&self) -> Vec<String> {
+    fn controller_endpoints(&self) -> Vec<String> {
         let bootstrap = self.settings.get(setting!("controller.quorum.bootstrap.servers"));
         let voters = raft::initial_controllers(&self.settings);
         let address = |it: Voter| self.addresses.get(&it.id).cloned().unwrap_or(it.endpoint);
@@ -369,7 +374,7 @@ impl Stores for ControllerStores {
 
 /// Writes `coordination.json` atomically, and syncs it before returning.
 fn write(directory: &Path, hint_file: &HintFile) -> io::Result<()> {
-    update_proofs(directory, &hint_file.hint)?;
+    update_copied_markers(directory, &hint_file.hint)?;
     let text = serde_json::to_string_pretty(hint_file).expect("a hint is JSON");
     atomic_file::write(&directory.join(FILE), text.as_bytes())
 }
@@ -408,8 +413,8 @@ mod tests {
         let open = |generation: u32, lost_before| {
             let group = Uuid::from_u128(generation.into());
             let home = Store::Raft { group, voters: Vec::new() };
-            stores.write_hint(&Hint { generation, home, target: None, lost_before }).unwrap();
-            stores.remove_left_groups(group);
+            stores.write_hint(&StoreHint { generation, home, target: None, lost_before }).unwrap();
+            stores.remove_unused_groups(group);
             let path = stores.group_directory(group);
             fs::create_dir(&path).unwrap();
             fs::write(path.join("log"), "entries").unwrap();
@@ -418,8 +423,10 @@ mod tests {
         let switch = || {
             let (hint, home) =
                 (stores.hint().ok().unwrap(), Store::ZooKeeper { connect: "zk1:2181".into() });
-            stores.write_hint(&Hint { target: Some(home.clone()), ..hint.clone() }).unwrap();
-            stores.write_hint(&Hint { generation: hint.generation + 1, home, ..hint }).unwrap();
+            stores.write_hint(&StoreHint { target: Some(home.clone()), ..hint.clone() }).unwrap();
+            stores
+                .write_hint(&StoreHint { generation: hint.generation + 1, home, ..hint })
+                .unwrap();
         };
         let (lost, unexplained, copied) = (open(2, 0), open(4, 4), open(6, 4));
         switch();
@@ -441,10 +448,11 @@ mod tests {
         let home = |connect: &str| Store::ZooKeeper { connect: connect.into() };
         // Simulate a cluster that has switched to a different ZooKeeper ensemble than the
         // configured one.
-        let hint = Hint { generation: 3, home: home("new:2181"), target: None, lost_before: 0 };
+        let hint =
+            StoreHint { generation: 3, home: home("new:2181"), target: None, lost_before: 0 };
         stores(root.path(), "old:2181").write_hint(&hint).unwrap();
         assert_eq!(stores(root.path(), "old:2181").hint().ok(), Some(hint.clone()));
-        let moved = Hint { home: home("newer:2181"), ..hint };
+        let moved = StoreHint { home: home("newer:2181"), ..hint };
         assert_eq!(stores(root.path(), "newer:2181").hint().ok(), Some(moved));
     }
 }

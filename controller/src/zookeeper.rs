@@ -19,7 +19,7 @@ use metadata::{
 };
 use metadata_zookeeper::{Candidate, OpenError, ZooKeeperConfig, ZooKeeperStore};
 
-use crate::{Failure, positive};
+use crate::{Failure, non_negative_setting};
 
 /// Opens a ZooKeeper session. If the ensemble does not respond, connecting continues in the
 /// background.
@@ -134,7 +134,7 @@ pub fn session_timeout_ms(settings: &Settings) -> u32 {
     let (own, brokers) =
         (setting!("zookeeper.session.timeout.ms"), setting!("broker.session.timeout.ms"));
     let key = if !settings.is_set(own) && settings.is_set(brokers) { brokers } else { own };
-    u32::try_from(positive(settings, key.long())).unwrap_or(u32::MAX)
+    u32::try_from(non_negative_setting(settings, key.widen_to_i64())).unwrap_or(u32::MAX)
 }
 
 /// The `Quorum` implementation of ZooKeeper mode. Its members are the controllers that have a
@@ -159,7 +159,7 @@ impl Quorum for ZooKeeperQuorum {
         self.store.transfer_leadership(to).await.map_err(StoreError::unavailable)
     }
 
-    async fn change(&self, _: QuorumChange) -> Result<(), StoreError> {
+    async fn change_voters(&self, _: QuorumChange) -> Result<(), StoreError> {
         Err(StoreError::rejected(
             "ZooKeeper mode has no voters to change: start or stop a controller instead",
         ))
@@ -174,10 +174,10 @@ impl Quorum for ZooKeeperQuorum {
     }
 
     fn lease_holders(&self) -> Option<watch::Receiver<BTreeSet<BrokerId>>> {
-        Some(self.store.live())
+        Some(self.store.live_brokers())
     }
 
-    fn znodes(&self) -> Vec<ZnodeLease> {
+    fn broker_lease_znodes(&self) -> Vec<ZnodeLease> {
         vec![ZnodeLease {
             connect: self.store.describe().connect,
             session_timeout_ms: self.session_timeout_ms,

@@ -21,7 +21,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
-use steps::{Script, Step, step};
+use steps::{CommandGenerator, Step, step};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 
@@ -37,22 +37,26 @@ const STEPS: usize = 150;
 const READ_EVERY: usize = 10;
 
 /// A metadata store in which the test itself acts as the elected controller.
-struct LedStore {
+struct StoreUnderTest {
     store: Arc<dyn MetadataStore>,
     epoch: ControllerEpoch,
     name: Store,
     /// The concrete store, for closing it cleanly.
-    opened: Opened,
+    opened: StoreBackend,
 }
 
-enum Opened {
+enum StoreBackend {
     Memory,
     Raft(Arc<RaftStore>),
     ZooKeeper(Arc<ZooKeeperStore>),
 }
 
-impl LedStore {
-    async fn lead(store: Arc<dyn MetadataStore>, name: Store, opened: Opened) -> Self {
+impl StoreUnderTest {
+    async fn wait_until_elected(
+        store: Arc<dyn MetadataStore>,
+        name: Store,
+        opened: StoreBackend,
+    ) -> Self {
         let mut leadership = store.leadership();
         let elected =
             timeout(WAIT_TIMEOUT, leadership.wait_for(|now| now.leader == Some(ME))).await;
@@ -64,7 +68,7 @@ impl LedStore {
         let store = Arc::new(MemoryStore::new(1));
         store.elect(ME);
         let name = Store::Raft { group: Uuid::nil(), voters: Vec::new() };
-        Self::lead(store, name, Opened::Memory).await
+        Self::wait_until_elected(store, name, StoreBackend::Memory).await
     }
 
     /// Opens a metadata store in a newly created raft group, as a mode switch does.
@@ -91,7 +95,7 @@ impl LedStore {
         let disk = MemoryDisk::new(|| Duration::ZERO);
         let store = Arc::new(RaftStore::open_on(disk.open(), config).await.unwrap());
         let name = Store::Raft { group, voters: Vec::new() };
-        Self::lead(store.clone(), name, Opened::Raft(store)).await
+        Self::wait_until_elected(store.clone(), name, StoreBackend::Raft(store)).await
     }
 
     /// Opens the ZooKeeper store at `connect`. Unlike a new raft group, it may still hold metadata
@@ -115,7 +119,7 @@ impl LedStore {
         };
         let store = Arc::new(ZooKeeperStore::open(config).await.unwrap());
         let name = Store::ZooKeeper { connect: connect.into() };
-        Self::lead(store.clone(), name, Opened::ZooKeeper(store)).await
+        Self::wait_until_elected(store.clone(), name, StoreBackend::ZooKeeper(store)).await
     }
 
     async fn commit(&self, records: &[Record]) {
@@ -148,16 +152,16 @@ impl LedStore {
 
     async fn close(&self) {
         match &self.opened {
-            Opened::Memory => {}
-            Opened::Raft(store) => store.close().await,
-            Opened::ZooKeeper(store) => store.close().await,
+            StoreBackend::Memory => {}
+            StoreBackend::Raft(store) => store.close().await,
+            StoreBackend::ZooKeeper(store) => store.close().await,
         }
     }
 }
 
 /// Computes each step's metadata records from the first store's image, and commits them to all
 /// stores.
-async fn run_steps(script: &mut Script, steps: &[Step], stores: &[LedStore]) {
+async fn run_steps(script: &mut CommandGenerator, steps: &[Step], stores: &[StoreUnderTest]) {
     let mut image = stores[0].load().await;
     for (number, step) in steps.iter().enumerate() {
         let Some(command) = script.command(&image, step) else { continue };
@@ -172,7 +176,7 @@ async fn run_steps(script: &mut Script, steps: &[Step], stores: &[LedStore]) {
     }
 }
 
-async fn compare(image: &ClusterImage, stores: &[LedStore], step: &Step) {
+async fn compare(image: &ClusterImage, stores: &[StoreUnderTest], step: &Step) {
     for store in stores {
         let found = store.load().await;
         assert_eq!(found.hash(), image.hash(), "{:?} after {step:?}", store.name);
@@ -192,25 +196,26 @@ async fn all_stores_hold_the_same_metadata_across_switches() {
     for number in 0..HISTORIES {
         let steps = vec(step(), 3 * STEPS).new_tree(&mut runner).unwrap().current();
         let mut steps = steps.chunks(STEPS);
-        let (mut script, root) = (Script::default(), root.path().join(number.to_string()));
+        let (mut script, root) =
+            (CommandGenerator::default(), root.path().join(number.to_string()));
         let [there, back] = ["there", "back"].map(|it| format!("{address}/{number}/{it}"));
         let mut stores = [
-            LedStore::memory().await,
-            LedStore::raft(1, &root).await,
-            LedStore::zookeeper(1, &there).await,
+            StoreUnderTest::memory().await,
+            StoreUnderTest::raft(1, &root).await,
+            StoreUnderTest::zookeeper(1, &there).await,
         ];
         run_steps(&mut script, steps.next().unwrap(), &stores).await;
 
         let [memory, raft, zookeeper] = stores;
-        let to_zookeeper = LedStore::zookeeper(2, &back).await;
-        let to_raft = LedStore::raft(2, &root).await;
+        let to_zookeeper = StoreUnderTest::zookeeper(2, &back).await;
+        let to_raft = StoreUnderTest::raft(2, &root).await;
         stores = [memory, raft.switch_to(to_zookeeper).await, zookeeper.switch_to(to_raft).await];
         run_steps(&mut script, steps.next().unwrap(), &stores).await;
 
         // Switch back to the original ZooKeeper tree, and to a new raft group.
         let [memory, zookeeper, raft] = stores;
-        let to_zookeeper = LedStore::zookeeper(3, &there).await;
-        let to_raft = LedStore::raft(3, &root).await;
+        let to_zookeeper = StoreUnderTest::zookeeper(3, &there).await;
+        let to_raft = StoreUnderTest::raft(3, &root).await;
         stores = [memory, zookeeper.switch_to(to_raft).await, raft.switch_to(to_zookeeper).await];
         run_steps(&mut script, steps.next().unwrap(), &stores).await;
         for store in &stores {

@@ -93,7 +93,7 @@ impl Cluster {
     }
 
     /// Waits for an active controller, and returns its index and a client for it.
-    async fn active(&self) -> (usize, ControllerClient) {
+    async fn wait_for_active(&self) -> (usize, ControllerClient) {
         let search = async {
             loop {
                 for (index, endpoint) in self.endpoints.iter().enumerate() {
@@ -124,10 +124,10 @@ impl Cluster {
     async fn reconnect(&self, broker: &mut TestBroker) -> (usize, bool) {
         let connect = async {
             loop {
-                let (index, client) = self.active().await;
+                let (index, client) = self.wait_for_active().await;
                 broker.client = client;
                 broker.watch().await;
-                if let Some(update) = broker.update().await {
+                if let Some(update) = broker.apply_next_update().await {
                     return (index, update.full);
                 }
                 sleep(POLL_INTERVAL).await;
@@ -160,11 +160,13 @@ fn has_topics(image: &ClusterImage, topics: &[&str]) -> bool {
 async fn acknowledged_changes_survive_controller_kills() {
     let mut cluster = Cluster::format();
     (0..3).for_each(|index| cluster.start(index));
-    let (active, client) = cluster.active().await;
+    let (active, client) = cluster.wait_for_active().await;
     let mut broker = TestBroker::new(client, 1).await;
-    broker.serve().await;
+    broker.register_and_unfence().await;
     broker.submit(create_topic("first", vec![1])).await.unwrap();
-    broker.until(|image| has_topics(image, &["first"]) && image.controllers.len() == 3).await;
+    broker
+        .wait_for_image(|image| has_topics(image, &["first"]) && image.controllers.len() == 3)
+        .await;
 
     // The active controller is killed.
     cluster.kill(active);
@@ -172,9 +174,9 @@ async fn acknowledged_changes_survive_controller_kills() {
     assert_ne!(next, active);
     assert!(!full, "nothing has changed but the controller");
     assert!(has_topics(&broker.image, &["first"]));
-    assert!(!broker.beat(false, false).await.fenced);
+    assert!(!broker.send_heartbeat(false, false).await.fenced);
     broker.submit(create_topic("second", vec![1])).await.unwrap();
-    broker.until(|image| has_topics(image, &["second"])).await;
+    broker.wait_for_image(|image| has_topics(image, &["second"])).await;
 
     // The killed controller restarts, and the new active one shuts down gracefully.
     cluster.start(active);
@@ -182,7 +184,7 @@ async fn acknowledged_changes_survive_controller_kills() {
     assert_eq!((status.code(), status.signal()), (Some(0), None));
     cluster.reconnect(&mut broker).await;
     broker.submit(create_topic("third", vec![1])).await.unwrap();
-    broker.until(|image| has_topics(image, &["first", "second", "third"])).await;
+    broker.wait_for_image(|image| has_topics(image, &["first", "second", "third"])).await;
 
     // Kill all controllers at once.
     cluster.start(next);
@@ -190,17 +192,17 @@ async fn acknowledged_changes_survive_controller_kills() {
     (0..3).for_each(|index| cluster.start(index));
     cluster.reconnect(&mut broker).await;
     assert!(has_topics(&broker.image, &["first", "second", "third"]));
-    assert!(!broker.beat(false, false).await.fenced);
+    assert!(!broker.send_heartbeat(false, false).await.fenced);
 }
 
 #[tokio::test]
 async fn a_standby_detects_a_killed_leader_before_the_election_timeout() {
     let mut cluster = Cluster::format();
     (0..3).for_each(|index| cluster.start(index));
-    let (active, client) = cluster.active().await;
+    let (active, client) = cluster.wait_for_active().await;
     let mut broker = TestBroker::new(client, 1).await;
-    broker.serve().await;
-    broker.until(|image| image.controllers.len() == 3).await;
+    broker.register_and_unfence().await;
+    broker.wait_for_image(|image| image.controllers.len() == 3).await;
 
     cluster.kill(active);
     cluster.reconnect(&mut broker).await;

@@ -34,7 +34,7 @@ impl Redundancy {
 
     /// Whether the partition or quorum is too small to spare a member, even with all members in
     /// sync. Waiting for replicas to catch up then does not help.
-    pub fn is_lacking(&self) -> bool {
+    pub fn is_too_small(&self) -> bool {
         self.members <= self.required
     }
 

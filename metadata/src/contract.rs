@@ -1,6 +1,6 @@
 //! The contract test that every metadata store must pass.
 //!
-//! A store's test implements [`Contenders`] and calls [`contract`] with its own timeout. A
+//! A store's test implements [`StoreFixture`] and calls [`check_store_contract`] with its own timeout. A
 //! violation panics with a message that names the broken guarantee.
 
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ use crate::{
 /// The test fixture for a metadata store: a set of controllers that compete for leadership of one
 /// initially empty store.
 #[async_trait]
-pub trait Contenders: Send {
+pub trait StoreFixture: Send {
     /// Returns each controller's id and its handle to the store.
     fn stores(&self) -> Vec<(ControllerId, Arc<dyn MetadataStore>)>;
 
@@ -37,16 +37,16 @@ pub trait Contenders: Send {
 }
 
 /// Checks every guarantee that [`MetadataStore`] documents.
-pub async fn contract(contenders: &mut dyn Contenders) {
-    let mut run = Run { elections: BTreeMap::new(), image: ClusterImage::default() };
+pub async fn check_store_contract(contenders: &mut dyn StoreFixture) {
+    let mut run = ContractChecker { elections: BTreeMap::new(), image: ClusterImage::default() };
     let first = run.leader(contenders, ControllerEpoch::default()).await;
     run.everything_committed_is_loaded(&first).await;
     run.a_batch_may_be_a_mebibyte(&first).await;
     let second = run.an_older_epoch_is_fenced(contenders, &first).await;
-    let third = run.the_same_controller_is_fenced_too(contenders, &second).await;
+    let third = run.a_reelected_controllers_old_epoch_is_fenced(contenders, &second).await;
     let fourth = run.a_restart_loses_nothing(contenders, &third).await;
     let last = run.interrupted_commits_are_atomic(contenders, fourth).await;
-    run.a_store_with_a_successor_rejects_commits(contenders, last).await;
+    run.a_store_rejects_commits_after_a_mode_switch(contenders, last).await;
 }
 
 /// The leader of an epoch.
@@ -57,16 +57,16 @@ struct Leader {
     store: Arc<dyn MetadataStore>,
 }
 
-struct Run {
+struct ContractChecker {
     /// The leader of each epoch, as reported by any controller.
     elections: BTreeMap<ControllerEpoch, ControllerId>,
     /// The expected contents of the store.
     image: ClusterImage,
 }
 
-impl Run {
+impl ContractChecker {
     /// Waits until a controller reports itself as the leader of an epoch newer than `after`.
-    async fn leader(&mut self, contenders: &dyn Contenders, after: ControllerEpoch) -> Leader {
+    async fn leader(&mut self, contenders: &dyn StoreFixture, after: ControllerEpoch) -> Leader {
         let stores = contenders.stores();
         let mut watches: Vec<watch::Receiver<Leadership>> =
             stores.iter().map(|(_, store)| store.leadership()).collect();
@@ -132,7 +132,7 @@ impl Run {
 
     async fn an_older_epoch_is_fenced(
         &mut self,
-        contenders: &mut dyn Contenders,
+        contenders: &mut dyn StoreFixture,
         old: &Leader,
     ) -> Leader {
         contenders.depose().await;
@@ -146,9 +146,9 @@ impl Run {
         new
     }
 
-    async fn the_same_controller_is_fenced_too(
+    async fn a_reelected_controllers_old_epoch_is_fenced(
         &mut self,
-        contenders: &mut dyn Contenders,
+        contenders: &mut dyn StoreFixture,
         old: &Leader,
     ) -> Leader {
         let mut new = old.clone();
@@ -177,7 +177,7 @@ impl Run {
 
     async fn a_restart_loses_nothing(
         &mut self,
-        contenders: &mut dyn Contenders,
+        contenders: &mut dyn StoreFixture,
         old: &Leader,
     ) -> Leader {
         self.commit(old, &[Record::Broker(fenced(5, 50))]).await;
@@ -193,7 +193,7 @@ impl Run {
     /// store must contain all of its records or none.
     async fn interrupted_commits_are_atomic(
         &mut self,
-        contenders: &mut dyn Contenders,
+        contenders: &mut dyn StoreFixture,
         mut leader: Leader,
     ) -> Leader {
         for round in 0..10 {
@@ -230,9 +230,9 @@ impl Run {
 
     /// Once a mode switch has committed the record that names the next store, the old store accepts
     /// no commit, even from later leaders.
-    async fn a_store_with_a_successor_rejects_commits(
+    async fn a_store_rejects_commits_after_a_mode_switch(
         &mut self,
-        contenders: &mut dyn Contenders,
+        contenders: &mut dyn StoreFixture,
         leader: Leader,
     ) {
         let left = ModeRecord { next: None, ..mode(leader.epoch.generation + 1, None) };
@@ -246,7 +246,7 @@ impl Run {
 }
 
 async fn any_changed(watches: &mut [watch::Receiver<Leadership>]) {
-    let mut changes: Vec<Change<'_>> = watches.iter_mut().map(change).collect();
+    let mut changes: Vec<ChangeFuture<'_>> = watches.iter_mut().map(next_change).collect();
     poll_fn(|context| {
         let mut gone = 0;
         for change in &mut changes {
@@ -262,9 +262,9 @@ async fn any_changed(watches: &mut [watch::Receiver<Leadership>]) {
     .await;
 }
 
-type Change<'a> = Pin<Box<dyn Future<Output = bool> + Send + 'a>>;
+type ChangeFuture<'a> = Pin<Box<dyn Future<Output = bool> + Send + 'a>>;
 
-fn change(watch: &mut watch::Receiver<Leadership>) -> Change<'_> {
+fn next_change(watch: &mut watch::Receiver<Leadership>) -> ChangeFuture<'_> {
     Box::pin(async move { watch.changed().await.is_ok() })
 }
 

@@ -18,12 +18,12 @@ pub const DELETION_PROOFS_MAX: usize = 10_000;
 /// Whether a command's records may have removed replicas from a partition. `Unchanged` skips that
 /// check, which saves a lookup per partition in a failover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Assignments {
+pub enum AssignmentChange {
     Unchanged,
     MayHaveChanged,
 }
 
-impl Assignments {
+impl AssignmentChange {
     pub fn between(before: &ClusterImage, after: &ClusterImage) -> Self {
         match before.by_broker.ptr_eq(&after.by_broker) {
             true => Self::Unchanged,
@@ -45,7 +45,7 @@ pub fn deleted_topics(image: &ClusterImage) -> BTreeSet<Uuid> {
 pub fn derive(
     before: &ClusterImage,
     records: &[Record],
-    assignments: Assignments,
+    assignments: AssignmentChange,
 ) -> Vec<DeletionProof> {
     let mut found = Vec::new();
     let mut removed = BTreeSet::new();
@@ -55,7 +55,9 @@ pub fn derive(
                 found
                     .extend(before.topics.get(name).map(|it| (it.id, DeletionCause::TopicDeleted)));
             }
-            Record::Partition(new) if new.recovering || assignments != Assignments::Unchanged => {
+            Record::Partition(new)
+                if new.recovering || assignments != AssignmentChange::Unchanged =>
+            {
                 if let Some(old) = before.partitions.get(&new.id)
                     && old.leader_epoch < new.leader_epoch
                     && !removed.contains(&new.id.topic)
@@ -88,7 +90,11 @@ fn causes(old: &Partition, new: &Partition) -> impl Iterator<Item = DeletionCaus
 /// Appends to a command's `records` the [`DeletionProof`]s for its changes, and evicts the oldest
 /// proofs beyond `DELETION_PROOFS_MAX`. Proofs come last, so that a partial commit never lets a
 /// broker remove log data for an uncommitted change.
-pub(crate) fn append(before: &ClusterImage, records: &mut Vec<Record>, assignments: Assignments) {
+pub(crate) fn append(
+    before: &ClusterImage,
+    records: &mut Vec<Record>,
+    assignments: AssignmentChange,
+) {
     let mut new = derive(before, records, assignments);
     new.truncate(DELETION_PROOFS_MAX);
     let excess = (before.deletion_proofs.len() + new.len()).saturating_sub(DELETION_PROOFS_MAX);
@@ -116,7 +122,7 @@ mod tests {
     #[test]
     fn deletions_reassignments_and_unclean_elections_leave_deletion_proofs() {
         let causes = |records: &[Record]| -> Vec<DeletionCause> {
-            derive(&image(), records, Assignments::MayHaveChanged)
+            derive(&image(), records, AssignmentChange::MayHaveChanged)
                 .iter()
                 .map(|it| it.cause)
                 .collect()
@@ -145,7 +151,7 @@ mod tests {
             image.apply(&Record::DeletionProof(DeletionProof { sequence, topic_id, cause }));
         }
         let mut records = vec![Record::TopicRemoved("orders".into())];
-        append(&image, &mut records, Assignments::MayHaveChanged);
+        append(&image, &mut records, AssignmentChange::MayHaveChanged);
         records.iter().for_each(|record| image.apply(record));
         assert_eq!(image.deletion_proofs.len(), DELETION_PROOFS_MAX);
         assert!(!image.deletion_proofs.contains_key(&0));

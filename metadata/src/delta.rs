@@ -45,7 +45,7 @@ impl ClusterImage {
             under_replicated: _,
             fingerprint: _,
         } = self;
-        let mut records: Vec<Record> = self.singletons().collect();
+        let mut records: Vec<Record> = self.singleton_records().collect();
         records.extend(Self::default().security_delta(self));
         records.extend(features.values().map(|it| Record::Feature(Feature::clone(it))));
         records.extend(controllers.values().map(|it| Record::Controller(Controller::clone(it))));
@@ -93,7 +93,8 @@ impl ClusterImage {
         let kept = |topic: &Arc<str>| !reset.contains(topic);
         let mut records: Vec<Record> = reset.iter().cloned().map(Record::TopicRemoved).collect();
 
-        let singletons = next.singletons().filter(|it| !self.singletons().any(|old| old == *it));
+        let singletons =
+            next.singleton_records().filter(|it| !self.singleton_records().any(|old| old == *it));
         records.extend(singletons);
         records.extend(self.security_delta(next));
         records.extend(
@@ -154,7 +155,7 @@ impl ClusterImage {
 
     /// The part of [`Self::delta`] that changes ACLs, credentials and quotas.
     pub fn security_delta(&self, next: &Self) -> Vec<Record> {
-        let acls = self.acls.changed(&next.acls).into_iter().map(|pattern| {
+        let acls = self.acls.changed_patterns(&next.acls).into_iter().map(|pattern| {
             Record::Acls(ResourceAcls { entries: next.acls.get(&pattern).to_vec(), pattern })
         });
         let credentials = changes(&self.credentials, &next.credentials).map(|(key, value)| {
@@ -183,7 +184,7 @@ impl ClusterImage {
         hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    fn singletons(&self) -> impl Iterator<Item = Record> {
+    fn singleton_records(&self) -> impl Iterator<Item = Record> {
         let cluster =
             self.cluster_id.iter().map(|id| Record::Cluster(Cluster { id: id.to_string() }));
         let mode = self.mode.iter().map(|it| Record::Mode(ModeRecord::clone(it)));

@@ -49,26 +49,30 @@ pub const LATEST: Level = REPLICA_STATES;
 
 /// Each feature level that a cluster can upgrade to, with the `janus.version` that it requires. A
 /// feature's lowest level is always available, and has no row.
-pub const TABLE: Table = Table(&[
-    Row { feature: JANUS_VERSION, level: DATA_SAFETY, requires: DATA_SAFETY },
-    Row { feature: JANUS_VERSION, level: TRANSACTIONS, requires: TRANSACTIONS },
-    Row { feature: TRANSACTION_VERSION, level: 1, requires: TRANSACTIONS },
-    Row { feature: TRANSACTION_VERSION, level: 2, requires: TRANSACTIONS },
-    Row { feature: GROUP_VERSION, level: 1, requires: TRANSACTIONS },
-    Row { feature: JANUS_VERSION, level: REPLICA_STATES, requires: REPLICA_STATES },
+pub const TABLE: FeatureTable = FeatureTable(&[
+    LevelRequirement { feature: JANUS_VERSION, level: DATA_SAFETY, requires: DATA_SAFETY },
+    LevelRequirement { feature: JANUS_VERSION, level: TRANSACTIONS, requires: TRANSACTIONS },
+    LevelRequirement { feature: TRANSACTION_VERSION, level: 1, requires: TRANSACTIONS },
+    LevelRequirement { feature: TRANSACTION_VERSION, level: 2, requires: TRANSACTIONS },
+    LevelRequirement { feature: GROUP_VERSION, level: 1, requires: TRANSACTIONS },
+    LevelRequirement { feature: JANUS_VERSION, level: REPLICA_STATES, requires: REPLICA_STATES },
 ]);
 
 /// The Kafka features that Janus reports at a constant level. They are not stored in the metadata.
-pub const FIXED: [Fixed; 5] = [
-    Fixed { feature: METADATA_VERSION, level: 30, reason: "Janus implements Kafka 4.3-IV0" },
-    Fixed {
+pub const FIXED: [FixedFeature; 5] = [
+    FixedFeature { feature: METADATA_VERSION, level: 30, reason: "Janus implements Kafka 4.3-IV0" },
+    FixedFeature {
         feature: "eligible.leader.replicas.version",
         level: 1,
         reason: "Janus always tracks eligible leader replicas",
     },
-    Fixed { feature: "kraft.version", level: 0, reason: "voters are changed with `janus quorum`" },
-    Fixed { feature: "share.version", level: 0, reason: "Janus has no share groups" },
-    Fixed { feature: "streams.version", level: 0, reason: "Janus has no streams groups" },
+    FixedFeature {
+        feature: "kraft.version",
+        level: 0,
+        reason: "voters are changed with `janus quorum`",
+    },
+    FixedFeature { feature: "share.version", level: 0, reason: "Janus has no share groups" },
+    FixedFeature { feature: "streams.version", level: 0, reason: "Janus has no streams groups" },
 ];
 
 /// The names that are reserved for Kafka's internal topics. A Janus broker that predates feature
@@ -77,7 +81,7 @@ pub const RESERVED_TOPICS: [&str; 2] = [crate::TRANSACTION_STATE_TOPIC, "__share
 
 /// A feature level, and the `janus.version` that it requires.
 #[derive(Clone, Copy, Debug)]
-pub struct Row {
+pub struct LevelRequirement {
     pub feature: &'static str,
     pub level: Level,
     /// The `janus.version` that introduced this level.
@@ -86,7 +90,7 @@ pub struct Row {
 
 /// A feature whose level cannot change.
 #[derive(Clone, Copy, Debug)]
-pub struct Fixed {
+pub struct FixedFeature {
     pub feature: &'static str,
     pub level: Level,
     pub reason: &'static str,
@@ -94,7 +98,7 @@ pub struct Fixed {
 
 /// The known features and their levels.
 #[derive(Clone, Copy, Debug)]
-pub struct Table(pub &'static [Row]);
+pub struct FeatureTable(pub &'static [LevelRequirement]);
 
 /// A requested change of one feature.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -123,14 +127,14 @@ pub enum LevelError {
 
 /// The level of `feature`. Kafka's features are at 0 until they are enabled.
 pub fn level_of(levels: &Levels, feature: &str) -> Level {
-    levels.get(feature).copied().unwrap_or_else(|| lowest(feature))
+    levels.get(feature).copied().unwrap_or_else(|| lowest_level(feature))
 }
 
-fn lowest(feature: &str) -> Level {
+fn lowest_level(feature: &str) -> Level {
     if feature == JANUS_VERSION { INITIAL } else { 0 }
 }
 
-impl Table {
+impl FeatureTable {
     /// The levels of each feature that are available up to `janus_version`.
     pub fn supported(self, janus_version: Level) -> BTreeMap<&'static str, RangeInclusive<Level>> {
         let mut supported = BTreeMap::from([(JANUS_VERSION, INITIAL..=INITIAL)]);
@@ -181,7 +185,7 @@ impl Table {
             if to < from && !allow_downgrade {
                 return Err(LevelError::NotADowngrade { feature: feature.clone(), from, to });
             }
-            match to == lowest(feature) {
+            match to == lowest_level(feature) {
                 true => next.remove(feature),
                 false => next.insert(feature.clone(), to),
             };
@@ -206,7 +210,7 @@ impl Table {
     fn check_requirements(self, levels: &Levels, janus_version: Level) -> Result<(), LevelError> {
         let mut enabled = self.0.iter().filter(|row| row.level == level_of(levels, row.feature));
         match enabled.find(|row| row.requires > janus_version) {
-            Some(&Row { feature, level, requires }) => {
+            Some(&LevelRequirement { feature, level, requires }) => {
                 Err(LevelError::Requires { feature, level, requires })
             }
             None => Ok(()),
@@ -250,17 +254,17 @@ impl Build {
 
     /// The build of this program.
     pub fn new(id: Option<&str>) -> Self {
-        Self::reported(id.unwrap_or_default(), LATEST.into())
+        Self::from_report(id.unwrap_or_default(), LATEST.into())
     }
 
     /// A build with an unknown Git commit, whose highest supported `janus.version` is `max_level`.
-    pub fn capped(max_level: Level) -> Self {
-        Self::reported("", max_level.into())
+    pub fn with_max_level(max_level: Level) -> Self {
+        Self::from_report("", max_level.into())
     }
 
     /// Sanitizes the build id and highest `janus.version` that another server reported. Releases
     /// that predate feature levels send neither, and get `unknown` and version 1.
-    pub fn reported(id: &str, max_level: i32) -> Self {
+    pub fn from_report(id: &str, max_level: i32) -> Self {
         let id: String =
             id.chars().filter(char::is_ascii_graphic).take(Self::ID_CHARS_MAX).collect();
         Self {

@@ -47,7 +47,7 @@ impl Fingerprint {
     }
 
     /// Removes an entry from a map, and returns it.
-    pub(crate) fn take<K, V>(
+    pub(crate) fn remove<K, V>(
         &mut self,
         map: &mut OrdMap<K, Arc<V>>,
         kind: &str,

@@ -78,12 +78,12 @@ impl ClusterImage {
             Record::Broker(it) => {
                 sum.put(&mut self.brokers, "broker", it.id, Arc::new(it.clone()));
             }
-            Record::BrokerRemoved(id) => drop(sum.take(&mut self.brokers, "broker", id)),
+            Record::BrokerRemoved(id) => drop(sum.remove(&mut self.brokers, "broker", id)),
             Record::Controller(it) => {
                 sum.put(&mut self.controllers, "controller", it.id, Arc::new(it.clone()));
             }
             Record::ControllerRemoved(id) => {
-                sum.take(&mut self.controllers, "controller", id);
+                sum.remove(&mut self.controllers, "controller", id);
             }
             Record::Topic(it) => {
                 let topic = Arc::new(it.clone());
@@ -95,7 +95,7 @@ impl ClusterImage {
             Record::TopicRemoved(name) => self.remove_topic(name),
             Record::Partition(it) => self.insert_partition(it),
             Record::Config(it) if it.values.is_empty() => {
-                sum.take(&mut self.configs, "config", &it.resource);
+                sum.remove(&mut self.configs, "config", &it.resource);
             }
             Record::Config(it) => {
                 let values = Arc::new(it.values.clone());
@@ -117,18 +117,18 @@ impl ClusterImage {
                 sum.put(&mut self.deletion_proofs, "tombstone", it.sequence, Arc::new(*it));
             }
             Record::DeletionProofRemoved(sequence) => {
-                sum.take(&mut self.deletion_proofs, "tombstone", sequence);
+                sum.remove(&mut self.deletion_proofs, "tombstone", sequence);
             }
             Record::Acls(it) => sum.set_acls(&mut self.acls, &it.pattern, it.entries.clone()),
             Record::UserCredential(it) => {
                 let key = (it.user.clone(), it.mechanism);
                 match it.credential.clone() {
                     Some(value) => sum.put(&mut self.credentials, "credential", key, value),
-                    None => sum.take(&mut self.credentials, "credential", &key),
+                    None => sum.remove(&mut self.credentials, "credential", &key),
                 };
             }
             Record::ClientQuota(it) if it.values.is_empty() => {
-                sum.take(&mut self.quotas, "quota", &it.entity);
+                sum.remove(&mut self.quotas, "quota", &it.entity);
             }
             Record::ClientQuota(it) => {
                 sum.put(&mut self.quotas, "quota", it.entity.clone(), Arc::new(it.values.clone()));
@@ -179,19 +179,20 @@ impl ClusterImage {
     }
 
     fn remove_topic(&mut self, name: &Arc<str>) {
-        if let Some(topic) = self.fingerprint.take(&mut self.topics, "topic", name) {
+        if let Some(topic) = self.fingerprint.remove(&mut self.topics, "topic", name) {
             self.topic_names.remove(&topic.id);
         }
         let ids: Vec<TopicPartition> =
             self.partitions_of(name).map(|partition| partition.id.clone()).collect();
         for id in ids {
-            if let Some(partition) = self.fingerprint.take(&mut self.partitions, "partition", &id) {
+            if let Some(partition) = self.fingerprint.remove(&mut self.partitions, "partition", &id)
+            {
                 self.unindex_state(&partition);
                 self.unindex_replicas(&partition);
             }
         }
         let resource = ConfigResource::Topic(name.clone());
-        self.fingerprint.take(&mut self.configs, "config", &resource);
+        self.fingerprint.remove(&mut self.configs, "config", &resource);
     }
 
     /// The finalized `janus.version`.
@@ -212,7 +213,11 @@ impl ClusterImage {
 
     /// Returns a warning message if a broker other than `id` advertises the same host and port as
     /// one of `listeners`.
-    pub fn shared_address(&self, id: BrokerId, listeners: &[crate::Listener]) -> Option<String> {
+    pub fn shared_address_warning(
+        &self,
+        id: BrokerId,
+        listeners: &[crate::Listener],
+    ) -> Option<String> {
         self.brokers.values().filter(|other| other.id != id).find_map(|other| {
             let shared = listeners.iter().find(|own| {
                 other

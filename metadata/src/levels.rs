@@ -27,8 +27,8 @@ impl Record {
             | Self::Feature(_)
             | Self::LastBrokerEpoch(_)
             | Self::Copied(_) => INITIAL,
-            Self::Config(it) => resource(&it.resource),
-            Self::Mode(it) => mode(it),
+            Self::Config(it) => resource_level(&it.resource),
+            Self::Mode(it) => mode_level(it),
             // A `FeatureLevels` record requires the `janus.version` that it finalizes, so that a
             // server which does not support that version fails to decode it.
             Self::FeatureLevels(it) => it.level(JANUS_VERSION).max(DATA_SAFETY),
@@ -65,10 +65,10 @@ impl Command {
             | Self::ReassignPartition { .. }
             | Self::RemoveController { .. } => INITIAL,
             Self::AlterConfigs(it) => {
-                let operations = it.operations.iter().map(|(_, it)| operation(it));
-                operations.fold(resource(&it.resource), Level::max)
+                let operations = it.operations.iter().map(|(_, it)| operation_level(it));
+                operations.fold(resource_level(&it.resource), Level::max)
             }
-            Self::ChangeMode(it) => mode(it),
+            Self::ChangeMode(it) => mode_level(it),
             Self::UpdateFeatures(_)
             | Self::Recover(Step::Elect { .. } | Step::ClearIsr { .. } | Step::Restore(_))
             | Self::ElectReplica { .. } => DATA_SAFETY,
@@ -117,7 +117,7 @@ impl ControlError {
     }
 }
 
-fn resource(resource: &ConfigResource) -> Level {
+fn resource_level(resource: &ConfigResource) -> Level {
     match resource {
         ConfigResource::Topic(_)
         | ConfigResource::Broker(_)
@@ -127,7 +127,7 @@ fn resource(resource: &ConfigResource) -> Level {
     }
 }
 
-fn operation(operation: &ConfigOperation) -> Level {
+fn operation_level(operation: &ConfigOperation) -> Level {
     match operation {
         ConfigOperation::Set(_)
         | ConfigOperation::Delete
@@ -136,7 +136,7 @@ fn operation(operation: &ConfigOperation) -> Level {
     }
 }
 
-fn mode(mode: &ModeRecord) -> Level {
+fn mode_level(mode: &ModeRecord) -> Level {
     let store = |store: &Store| match store {
         Store::Raft { .. } | Store::ZooKeeper { .. } => INITIAL,
     };

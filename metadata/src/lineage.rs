@@ -41,14 +41,14 @@ pub struct TermStart {
 impl Lineage {
     /// Returns `previous` with a new controller term appended. Without `previous`, the term's
     /// random nonce becomes the cluster's `bootstrap_id`.
-    pub fn extended(previous: Option<&Self>, start: TermStart) -> Self {
+    pub fn with_new_term(previous: Option<&Self>, start: TermStart) -> Self {
         let mut lineage = previous.cloned().unwrap_or(Self {
             bootstrap_id: start.nonce,
             recovered_generation: 0,
             dropped_terms: 0,
             terms: Vec::new(),
         });
-        lineage.recovered_generation = lineage.latest_recovery(start.epoch.generation);
+        lineage.recovered_generation = lineage.latest_recovery_generation(start.epoch.generation);
         lineage.terms.push(start);
         let excess = lineage.terms.len().saturating_sub(TERMS_MAX);
         lineage.terms.drain(..excess);
@@ -65,7 +65,7 @@ impl Lineage {
     /// created. A mode switch adds exactly one to the generation, and a recovery adds more. So the
     /// current `generation` is returned if it exceeds the last recorded term's generation by more
     /// than one.
-    pub fn latest_recovery(&self, generation: u32) -> u32 {
+    pub fn latest_recovery_generation(&self, generation: u32) -> u32 {
         match self.terms.last() {
             Some(last) if generation.saturating_sub(last.epoch.generation) > 1 => generation,
             _ => self.recovered_generation,

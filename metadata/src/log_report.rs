@@ -36,7 +36,7 @@ pub struct ReplicaLog {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LogState {
-    Open(OpenLog),
+    Open(OpenLogState),
     /// The partition is assigned to the broker, but its log is missing or cannot be opened.
     Offline,
     /// The log is on disk but not open, because its broker has not accepted any cluster metadata
@@ -48,7 +48,7 @@ pub enum LogState {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OpenLog {
+pub struct OpenLogState {
     /// The highest leader epoch that the replica has applied or written records in.
     pub leader_epoch: i32,
     pub start_offset: i64,
@@ -94,11 +94,11 @@ impl Retention {
     }
 }
 
-impl OpenLog {
+impl OpenLogState {
     /// Whether this log is missing committed records, given the high watermark `committed`. It is
     /// if it ends below that offset, or if it has a later leader epoch that starts below that
     /// offset.
-    fn lacks(&self, committed: LogEnd) -> bool {
+    fn lacks_committed_records(&self, committed: LogEnd) -> bool {
         let is_later = committed.epoch.is_some() && self.end.epoch > committed.epoch;
         (if is_later { self.epoch_start_offset } else { self.end.offset }) < committed.offset
     }
@@ -114,7 +114,7 @@ pub struct LogEnd {
 
 /// The next step for a partition whose election waits for the replicas to report their log ends.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Verdict {
+pub enum ElectionDecision {
     Change(Partition),
     /// The election must wait for these brokers, which seem to be running but are not ready yet.
     Pending(BrokerIds),
@@ -157,7 +157,7 @@ impl Partition {
 
     /// Returns a copy of this partition with the partition epoch incremented. Its leader epoch is
     /// raised above both the current one and `leader_epoch`.
-    pub(crate) fn after_epoch(&self, leader_epoch: i32) -> Self {
+    pub(crate) fn with_epoch_above(&self, leader_epoch: i32) -> Self {
         Self {
             leader_epoch: self.leader_epoch.max(leader_epoch).saturating_add(1),
             partition_epoch: self.partition_epoch.saturating_add(1),
@@ -195,7 +195,7 @@ impl ClusterImage {
 /// Elects the replica with the most complete log, once every replica has reported its log end.
 ///
 /// If the partition has no last known leader, its replica list may be outdated, so every registered
-/// broker must report. With `accept_data_loss`, an unclean election replaces [`Verdict::Blocked`]
+/// broker must report. With `accept_data_loss`, an unclean election replaces [`ElectionDecision::Blocked`]
 /// if any replica's broker is running. It chooses a replica with an offline log only if no running
 /// replica has a log.
 pub fn elect(
@@ -204,7 +204,7 @@ pub fn elect(
     partition: &Partition,
     reports: &LogReports,
     accept_data_loss: bool,
-) -> Verdict {
+) -> ElectionDecision {
     let (mut pending, mut blocked) = (BrokerIds::new(), BrokerIds::new());
     let mut candidates = Vec::new();
     let others = image.brokers.keys().filter(|id| !partition.replicas.contains(id));
@@ -226,7 +226,7 @@ pub fn elect(
             // metadata's state and may still be writing. Raise the partition's leader epoch above
             // the replica's.
             Some(LogState::Open(log)) if log.leader_epoch > partition.leader_epoch => {
-                return Verdict::Change(partition.after_epoch(log.leader_epoch));
+                return ElectionDecision::Change(partition.with_epoch_above(log.leader_epoch));
             }
             Some(LogState::Open(log))
                 if is_replica && log.leader_epoch == partition.leader_epoch =>
@@ -237,7 +237,7 @@ pub fn elect(
             Some(LogState::Stray(end)) if !is_replica => {
                 candidates.push((
                     id,
-                    OpenLog { end, epoch_start_offset: end.offset, ..OpenLog::default() },
+                    OpenLogState { end, epoch_start_offset: end.offset, ..OpenLogState::default() },
                 ));
             }
             None if !is_replica => {}
@@ -245,39 +245,45 @@ pub fn elect(
         }
     }
     if !pending.is_empty() {
-        return Verdict::Pending(pending);
+        return ElectionDecision::Pending(pending);
     }
     let unclean = !blocked.is_empty();
     if unclean && !accept_data_loss {
-        return Verdict::Blocked(blocked);
+        return ElectionDecision::Blocked(blocked);
     }
     let last_epoch = candidates.iter().filter_map(|(_, log)| log.end.epoch).max();
-    let mut after = partition.after_epoch(last_epoch.unwrap_or(0));
+    let mut after = partition.with_epoch_above(last_epoch.unwrap_or(0));
     let starts: BTreeMap<BrokerId, i64> =
         candidates.iter().map(|(id, log)| (*id, log.start_offset)).collect();
-    let best = most_complete(candidates);
+    let best = most_complete_replicas(candidates);
     if !best.is_empty() && best.iter().all(|id| !partition.replicas.contains(id)) {
         // The most complete logs are on brokers that are not replicas, because the partition was
         // reassigned after the recovered metadata was saved. Add those brokers as replicas, and
         // wait for their next log reports.
         after.replicas.extend(best);
-        return Verdict::Change(after);
+        return ElectionDecision::Change(after);
     }
     let replicas = partition.replicas.iter().copied();
     after.isr = match best.is_empty() {
         true => replicas.filter(|id| image.is_active(*id)).collect(),
-        false => electable(image, partition, replicas.filter(|id| best.contains(id)).collect()),
+        false => {
+            electable_replicas(image, partition, replicas.filter(|id| best.contains(id)).collect())
+        }
     };
     // Prefer the highest log start offset: a replica that missed a DeleteRecords request would
     // serve the deleted records again.
     after.isr.sort_by_key(|id| Reverse(starts.get(id)));
     let Some(&leader) = after.isr.first() else {
-        return if best.is_empty() { Verdict::Blocked(blocked) } else { Verdict::Pending(best) };
+        return if best.is_empty() {
+            ElectionDecision::Blocked(blocked)
+        } else {
+            ElectionDecision::Pending(best)
+        };
     };
     if unclean {
         after.isr.truncate(1);
     }
-    Verdict::Change(Partition {
+    ElectionDecision::Change(Partition {
         leader: Some(leader),
         last_known_leader: None,
         recovering: unclean,
@@ -287,7 +293,7 @@ pub fn elect(
 
 /// Returns the `replicas` that may be elected leader: the writable ones on active brokers or, if
 /// there are none, the read-only ones.
-pub(crate) fn electable(
+pub(crate) fn electable_replicas(
     image: &ClusterImage,
     partition: &Partition,
     mut replicas: BrokerIds,
@@ -300,12 +306,12 @@ pub(crate) fn electable(
     replicas
 }
 
-pub(crate) fn most_complete(mut logs: Vec<(BrokerId, OpenLog)>) -> BrokerIds {
+pub(crate) fn most_complete_replicas(mut logs: Vec<(BrokerId, OpenLogState)>) -> BrokerIds {
     // Ignore logs that lack committed records, even if they have a later leader epoch. Such a log
     // arises if a metadata store that was restored from a backup elected a stale replica before the
     // restore was detected.
     let committed = logs.iter().map(|(_, log)| log.committed).max().unwrap_or_default();
-    logs.retain(|(_, log)| log.committed == committed || !log.lacks(committed));
+    logs.retain(|(_, log)| log.committed == committed || !log.lacks_committed_records(committed));
     let ends = || logs.iter().map(|(_, log)| log.end);
     let latest = ends().max().unwrap_or_default();
     // A log that retention or DeleteRecords has emptied has no leader epoch. Choose it anyway if it

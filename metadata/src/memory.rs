@@ -15,11 +15,11 @@ use crate::{
 pub struct MemoryStore {
     leadership: watch::Sender<Leadership>,
     mode: watch::Sender<Option<Arc<ModeRecord>>>,
-    state: Mutex<Stored>,
+    state: Mutex<StoreContents>,
 }
 
 #[derive(Default)]
-struct Stored {
+struct StoreContents {
     offset: Offset,
     image: ClusterImage,
     interruption: Option<Interruption>,
@@ -83,7 +83,7 @@ impl MemoryStore {
         self.lock().record_bytes_max = Some(bytes);
     }
 
-    fn lock(&self) -> MutexGuard<'_, Stored> {
+    fn lock(&self) -> MutexGuard<'_, StoreContents> {
         locks::strict::lock(&self.state)
     }
 }
@@ -113,7 +113,7 @@ impl MetadataStore for MemoryStore {
         if epoch != current {
             return Err(CommitError::Fenced { ours: epoch, current });
         }
-        switch::check(state.image.mode.as_deref(), epoch, records)?;
+        switch::check_commit(state.image.mode.as_deref(), epoch, records)?;
         // Encode and decode the records, as the real stores do.
         let bytes = codec::encode_records(records);
         if bytes.len() > BATCH_BYTES_MAX {

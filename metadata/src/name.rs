@@ -13,13 +13,13 @@ thread_local! {
 }
 
 /// Decodes a topic name, without allocating if it equals the previous one.
-pub(crate) fn shared<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<str>, D::Error> {
-    from.deserialize_str(Name)
+pub(crate) fn deserialize_shared<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<str>, D::Error> {
+    from.deserialize_str(NameVisitor)
 }
 
-struct Name;
+struct NameVisitor;
 
-impl Visitor<'_> for Name {
+impl Visitor<'_> for NameVisitor {
     type Value = Arc<str>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

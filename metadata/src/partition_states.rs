@@ -158,7 +158,9 @@ impl<'de> Deserialize<'de> for PartitionStates {
 
 /// Deserializes a partition's `states` field from JSON. For the binary encoding, reads nothing and
 /// returns the default: there, a separate record variant carries the states (`crate::stored`).
-pub(crate) fn if_named<'de, D: Deserializer<'de>>(from: D) -> Result<PartitionStates, D::Error> {
+pub(crate) fn deserialize_if_human_readable<'de, D: Deserializer<'de>>(
+    from: D,
+) -> Result<PartitionStates, D::Error> {
     match from.is_human_readable() {
         true => PartitionStates::deserialize(from),
         false => Ok(PartitionStates::default()),

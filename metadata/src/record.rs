@@ -131,7 +131,7 @@ pub struct Topic {
 /// Identifies a partition. Ordered by topic name, then by partition index.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct TopicPartition {
-    #[serde(deserialize_with = "name::shared")]
+    #[serde(deserialize_with = "name::deserialize_shared")]
     pub topic: Arc<str>,
     pub partition: i32,
 }
@@ -166,7 +166,7 @@ pub struct Partition {
     #[serde(
         default,
         skip_serializing_if = "PartitionStates::is_empty",
-        deserialize_with = "partition_states::if_named"
+        deserialize_with = "partition_states::deserialize_if_human_readable"
     )]
     pub states: PartitionStates,
 }

@@ -116,7 +116,7 @@ impl RestoreTopic {
 pub fn position(store: &Store, image: &ClusterImage, read_at: Position) -> Option<Position> {
     let mode = image.mode.as_deref();
     let next = mode.and_then(|mode| mode.next.as_ref());
-    if next.is_some_and(|next| next.is(store)) {
+    if next.is_some_and(|next| next.is_same_as(store)) {
         // This store is the target of a mode switch, so return how far it has copied the source
         // store. That is `None` until the first full copy is complete.
         return image.copied;
@@ -126,7 +126,7 @@ pub fn position(store: &Store, image: &ClusterImage, read_at: Position) -> Optio
     // generation while the znodes still hold old metadata.
     let generation = match mode {
         None => FIRST_GENERATION,
-        Some(mode) if mode.serves.is(store) => mode.generation,
+        Some(mode) if mode.serves.is_same_as(store) => mode.generation,
         Some(mode) => mode.generation.saturating_sub(1),
     };
     Some(Position { epoch: ControllerEpoch { generation, ..read_at.epoch }, ..read_at })
@@ -142,7 +142,7 @@ pub fn last_broker_epoch(image: &ClusterImage) -> i64 {
 
 /// The lowest leader epoch and partition epoch that a metadata recovery assigns at Unix time `now`.
 /// It grows with time, so that a later recovery does not reuse an earlier one's epochs.
-pub fn first_epoch(generation: u32, now: Duration) -> i32 {
+pub fn first_recovered_epoch(generation: u32, now: Duration) -> i32 {
     let seconds = now.saturating_sub(CLOCK_ORIGIN).as_secs();
     let skipped = u64::from(generation) * EPOCHS_SKIPPED as u64;
     seconds.saturating_add(skipped).min(CLOCK_EPOCHS_MAX) as i32
@@ -161,7 +161,7 @@ pub fn recovered_records(copy: &ClusterImage, generation: u32, now: Duration) ->
     let ids = copy.producer_ids.as_deref().cloned().unwrap_or(none);
     // The minimum producer id grows with the clock, by one block of 1000 per millisecond.
     let next = skip(ids.next, PRODUCER_IDS_SKIPPED, now_ms * 1000);
-    let floor = first_epoch(generation, now);
+    let floor = first_recovered_epoch(generation, now);
     let mut records: Vec<Record> =
         copy.records().into_iter().filter_map(|it| recovered_record(it, floor)).collect();
     records.push(Record::ProducerIds(ProducerIds { next, ..ids }));
@@ -223,7 +223,7 @@ mod tests {
     use crate::{Controller, ModeRecord};
 
     #[test]
-    fn the_position_of_a_store_is_that_of_its_contents() {
+    fn a_store_reports_the_position_of_the_metadata_that_it_holds() {
         let raft = Store::Raft { group: Uuid::nil(), voters: Vec::new() };
         let ensemble = Store::ZooKeeper { connect: "zk1:2181".into() };
         let at = |generation| {
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_partitions_states_only_the_unclean_election_is_recovered() {
+    fn recovery_keeps_only_the_unclean_epoch_of_the_replica_states() {
         let kept = ReplicaStates { unclean_epoch: Some(3), ..Default::default() };
         let removed = vec![RemovedReplica { broker: 4, leader_epoch: 2 }];
         let states = ReplicaStates { offline: vec![1], removed, ..kept.clone() }.into();

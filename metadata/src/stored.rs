@@ -15,7 +15,7 @@ use crate::{
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename = "Record")]
-enum Stored {
+enum SerializedRecord {
     Cluster(Cluster),
     Broker(Broker),
     BrokerRemoved(BrokerId),
@@ -39,36 +39,36 @@ enum Stored {
     ClientQuota(ClientQuota),
     /// A `Partition` followed by its replica states. Only the binary encoding needs this variant:
     /// in JSON, `states` is an optional field of `Partition`.
-    PartitionWithStates(#[serde(deserialize_with = "with_states")] Arc<Partition>),
+    PartitionWithStates(#[serde(deserialize_with = "deserialize_with_states")] Arc<Partition>),
 }
 
 impl Serialize for Record {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let stored = match self.clone() {
             Self::Partition(it) if !it.states.is_empty() && !to.is_human_readable() => {
-                Stored::PartitionWithStates(it)
+                SerializedRecord::PartitionWithStates(it)
             }
-            Self::Cluster(it) => Stored::Cluster(it),
-            Self::Broker(it) => Stored::Broker(it),
-            Self::BrokerRemoved(it) => Stored::BrokerRemoved(it),
-            Self::Controller(it) => Stored::Controller(it),
-            Self::ControllerRemoved(it) => Stored::ControllerRemoved(it),
-            Self::Topic(it) => Stored::Topic(it),
-            Self::TopicRemoved(it) => Stored::TopicRemoved(it),
-            Self::Partition(it) => Stored::Partition(it),
-            Self::Config(it) => Stored::Config(it),
-            Self::ProducerIds(it) => Stored::ProducerIds(it),
-            Self::Feature(it) => Stored::Feature(it),
-            Self::Mode(it) => Stored::Mode(it),
-            Self::LastBrokerEpoch(it) => Stored::LastBrokerEpoch(it),
-            Self::Copied(it) => Stored::Copied(it),
-            Self::FeatureLevels(it) => Stored::FeatureLevels(it),
-            Self::Lineage(it) => Stored::Lineage(it),
-            Self::DeletionProof(it) => Stored::Tombstone(it),
-            Self::DeletionProofRemoved(it) => Stored::TombstoneRemoved(it),
-            Self::Acls(it) => Stored::Acls(it),
-            Self::UserCredential(it) => Stored::UserCredential(it),
-            Self::ClientQuota(it) => Stored::ClientQuota(it),
+            Self::Cluster(it) => SerializedRecord::Cluster(it),
+            Self::Broker(it) => SerializedRecord::Broker(it),
+            Self::BrokerRemoved(it) => SerializedRecord::BrokerRemoved(it),
+            Self::Controller(it) => SerializedRecord::Controller(it),
+            Self::ControllerRemoved(it) => SerializedRecord::ControllerRemoved(it),
+            Self::Topic(it) => SerializedRecord::Topic(it),
+            Self::TopicRemoved(it) => SerializedRecord::TopicRemoved(it),
+            Self::Partition(it) => SerializedRecord::Partition(it),
+            Self::Config(it) => SerializedRecord::Config(it),
+            Self::ProducerIds(it) => SerializedRecord::ProducerIds(it),
+            Self::Feature(it) => SerializedRecord::Feature(it),
+            Self::Mode(it) => SerializedRecord::Mode(it),
+            Self::LastBrokerEpoch(it) => SerializedRecord::LastBrokerEpoch(it),
+            Self::Copied(it) => SerializedRecord::Copied(it),
+            Self::FeatureLevels(it) => SerializedRecord::FeatureLevels(it),
+            Self::Lineage(it) => SerializedRecord::Lineage(it),
+            Self::DeletionProof(it) => SerializedRecord::Tombstone(it),
+            Self::DeletionProofRemoved(it) => SerializedRecord::TombstoneRemoved(it),
+            Self::Acls(it) => SerializedRecord::Acls(it),
+            Self::UserCredential(it) => SerializedRecord::UserCredential(it),
+            Self::ClientQuota(it) => SerializedRecord::ClientQuota(it),
         };
         stored.serialize(to)
     }
@@ -76,33 +76,35 @@ impl Serialize for Record {
 
 impl<'de> Deserialize<'de> for Record {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        Ok(match Stored::deserialize(from)? {
-            Stored::Cluster(it) => Self::Cluster(it),
-            Stored::Broker(it) => Self::Broker(it),
-            Stored::BrokerRemoved(it) => Self::BrokerRemoved(it),
-            Stored::Controller(it) => Self::Controller(it),
-            Stored::ControllerRemoved(it) => Self::ControllerRemoved(it),
-            Stored::Topic(it) => Self::Topic(it),
-            Stored::TopicRemoved(it) => Self::TopicRemoved(it),
-            Stored::Partition(it) | Stored::PartitionWithStates(it) => Self::Partition(it),
-            Stored::Config(it) => Self::Config(it),
-            Stored::ProducerIds(it) => Self::ProducerIds(it),
-            Stored::Feature(it) => Self::Feature(it),
-            Stored::Mode(it) => Self::Mode(it),
-            Stored::LastBrokerEpoch(it) => Self::LastBrokerEpoch(it),
-            Stored::Copied(it) => Self::Copied(it),
-            Stored::FeatureLevels(it) => Self::FeatureLevels(it),
-            Stored::Lineage(it) => Self::Lineage(it),
-            Stored::Tombstone(it) => Self::DeletionProof(it),
-            Stored::TombstoneRemoved(it) => Self::DeletionProofRemoved(it),
-            Stored::Acls(it) => Self::Acls(it),
-            Stored::UserCredential(it) => Self::UserCredential(it),
-            Stored::ClientQuota(it) => Self::ClientQuota(it),
+        Ok(match SerializedRecord::deserialize(from)? {
+            SerializedRecord::Cluster(it) => Self::Cluster(it),
+            SerializedRecord::Broker(it) => Self::Broker(it),
+            SerializedRecord::BrokerRemoved(it) => Self::BrokerRemoved(it),
+            SerializedRecord::Controller(it) => Self::Controller(it),
+            SerializedRecord::ControllerRemoved(it) => Self::ControllerRemoved(it),
+            SerializedRecord::Topic(it) => Self::Topic(it),
+            SerializedRecord::TopicRemoved(it) => Self::TopicRemoved(it),
+            SerializedRecord::Partition(it) | SerializedRecord::PartitionWithStates(it) => {
+                Self::Partition(it)
+            }
+            SerializedRecord::Config(it) => Self::Config(it),
+            SerializedRecord::ProducerIds(it) => Self::ProducerIds(it),
+            SerializedRecord::Feature(it) => Self::Feature(it),
+            SerializedRecord::Mode(it) => Self::Mode(it),
+            SerializedRecord::LastBrokerEpoch(it) => Self::LastBrokerEpoch(it),
+            SerializedRecord::Copied(it) => Self::Copied(it),
+            SerializedRecord::FeatureLevels(it) => Self::FeatureLevels(it),
+            SerializedRecord::Lineage(it) => Self::Lineage(it),
+            SerializedRecord::Tombstone(it) => Self::DeletionProof(it),
+            SerializedRecord::TombstoneRemoved(it) => Self::DeletionProofRemoved(it),
+            SerializedRecord::Acls(it) => Self::Acls(it),
+            SerializedRecord::UserCredential(it) => Self::UserCredential(it),
+            SerializedRecord::ClientQuota(it) => Self::ClientQuota(it),
         })
     }
 }
 
-fn with_states<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<Partition>, D::Error> {
+fn deserialize_with_states<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<Partition>, D::Error> {
     let (partition, states) = <(Partition, PartitionStates)>::deserialize(from)?;
     Ok(Arc::new(Partition { states, ..partition }))
 }

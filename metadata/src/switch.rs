@@ -27,7 +27,7 @@ pub const FIRST_GENERATION: u32 = 1;
 /// It is a trait because the model checker in `tests/switch-model` uses smaller identifiers.
 pub trait StoreId: Clone {
     /// Whether both values identify the same store, even if their addresses differ.
-    fn is(&self, other: &Self) -> bool;
+    fn is_same_as(&self, other: &Self) -> bool;
 }
 
 /// The type of a metadata store.
@@ -92,7 +92,7 @@ impl Store {
 impl StoreId for Store {
     /// Treats all ZooKeeper ensembles as equal, because a cluster uses only one at a time. The
     /// generation, which increases with every mode switch, tells successive ensembles apart.
-    fn is(&self, other: &Self) -> bool {
+    fn is_same_as(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Raft { group, .. }, Self::Raft { group: other, .. }) => group == other,
             (Self::ZooKeeper { .. }, Self::ZooKeeper { .. }) => true,
@@ -122,7 +122,7 @@ pub struct ModeRecord<S = Store> {
 /// It is persisted on the controller's disk, and only tells it which stores to open. The
 /// [`ModeRecord`] inside a store decides whether that store is in use.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Hint<S = Store> {
+pub struct StoreHint<S = Store> {
     pub generation: u32,
     pub home: S,
     /// The store that the cluster is switching to. It stays set after the switch is committed,
@@ -136,20 +136,20 @@ pub struct Hint<S = Store> {
 
 /// An observation from which a controller learns which store has the metadata.
 #[derive(Clone, Copy, Debug)]
-pub enum Seen<'a, S = Store> {
+pub enum StoreObservation<'a, S = Store> {
     /// The mode record of the home store: the one that the controller believes has the metadata.
     Home(&'a ModeRecord<S>),
     /// The [`ModeRecord`] read from the store that the cluster is switching to.
     Target(&'a ModeRecord<S>),
     /// Another controller's view of which store has the metadata.
-    Peer(&'a Hint<S>),
+    Peer(&'a StoreHint<S>),
 }
 
-impl Hint {
+impl StoreHint {
     /// The store that holds the metadata, as a controller should open it. A raft quorum that the
     /// cluster has switched to already exists, so its initial voters are omitted: otherwise a
     /// controller with a new disk would bootstrap a second, empty quorum.
-    pub fn home_to_open(&self) -> Store {
+    pub fn store_to_open(&self) -> Store {
         match &self.home {
             Store::Raft { group, .. } if self.generation > FIRST_GENERATION => {
                 Store::Raft { group: *group, voters: Vec::new() }
@@ -159,28 +159,28 @@ impl Hint {
     }
 }
 
-impl<S: StoreId> Hint<S> {
+impl<S: StoreId> StoreHint<S> {
     /// Returns this controller's view of which store has the metadata, updated with `seen`. If the
     /// update changes `generation`, this controller must stop leading, even if the store is the
     /// same.
-    pub fn learn(&self, seen: Seen<'_, S>) -> Self {
+    pub fn updated_with(&self, seen: StoreObservation<'_, S>) -> Self {
         let at = |generation, home: &S, target: Option<&S>| {
-            let target = target.filter(|target| !target.is(home)).cloned();
+            let target = target.filter(|target| !target.is_same_as(home)).cloned();
             Self { generation, home: home.clone(), target, lost_before: self.lost_before }
         };
         match seen {
             // Ignore an outdated mode record, which comes from a lost store that has reappeared.
-            Seen::Home(mode) if mode.generation < self.generation => self.clone(),
-            Seen::Home(mode) if mode.serves.is(&self.home) => {
+            StoreObservation::Home(mode) if mode.generation < self.generation => self.clone(),
+            StoreObservation::Home(mode) if mode.serves.is_same_as(&self.home) => {
                 at(mode.generation, &self.home, mode.next.as_ref())
             }
             // The old store's mode record says that the switch is committed. Keep the old store
             // open until the new one is in use, because the new store's leader must read that
             // record.
-            Seen::Home(mode) => at(self.generation, &self.home, Some(&mode.serves)),
-            Seen::Target(mode) if mode.generation <= self.generation => self.clone(),
-            Seen::Target(mode) => match &self.target {
-                Some(target) if mode.serves.is(target) => {
+            StoreObservation::Home(mode) => at(self.generation, &self.home, Some(&mode.serves)),
+            StoreObservation::Target(mode) if mode.generation <= self.generation => self.clone(),
+            StoreObservation::Target(mode) => match &self.target {
+                Some(target) if mode.serves.is_same_as(target) => {
                     at(mode.generation, target, mode.next.as_ref())
                 }
                 // This controller missed a mode switch: the cluster moved to `target`, and then on
@@ -188,7 +188,7 @@ impl<S: StoreId> Hint<S> {
                 Some(target) => at(mode.generation - 1, target, Some(&mode.serves)),
                 None => self.clone(),
             },
-            Seen::Peer(hint) => {
+            StoreObservation::Peer(hint) => {
                 let lost_before = self.lost_before.max(hint.lost_before);
                 let newer = if hint.generation > self.generation { hint } else { self };
                 Self { lost_before, ..newer.clone() }
@@ -200,13 +200,13 @@ impl<S: StoreId> Hint<S> {
     /// so that its leader is the active controller. `mode` is the record read from that store.
     ///
     /// A record whose `generation` is lower than this controller's comes from a lost store that has
-    /// reappeared. A record with a higher one must first be passed to [`Self::learn`].
-    pub fn serves(&self, mode: Option<&ModeRecord<S>>) -> bool {
+    /// reappeared. A record with a higher one must first be passed to [`Self::updated_with`].
+    pub fn is_store_serving(&self, mode: Option<&ModeRecord<S>>) -> bool {
         if self.generation < self.lost_before {
             return false;
         }
         match mode {
-            Some(mode) => mode.serves.is(&self.home) && mode.generation == self.generation,
+            Some(mode) => mode.serves.is_same_as(&self.home) && mode.generation == self.generation,
             None => self.generation == FIRST_GENERATION,
         }
     }
@@ -218,7 +218,7 @@ impl<S: StoreId> Hint<S> {
 ///
 /// A mode switch raises the stored generation, which fences further writes to the old store. The
 /// stored generation never decreases.
-pub fn admits<S>(
+pub fn accepts_commit<S>(
     stored: Option<&ModeRecord<S>>,
     generation: u32,
     new: Option<&ModeRecord<S>>,
@@ -228,21 +228,21 @@ pub fn admits<S>(
 }
 
 /// Rejects a commit as fenced if the cluster has since switched away from this store; see
-/// [`admits`]. Every store calls this when it commits.
-pub fn check(
+/// [`accepts_commit`]. Every store calls this when it commits.
+pub fn check_commit(
     stored: Option<&ModeRecord>,
     epoch: ControllerEpoch,
     records: &[Record],
 ) -> Result<(), CommitError> {
     let new = |record: &'_ Record| match record {
-        Record::Mode(mode) => !admits(stored, epoch.generation, Some(mode)),
+        Record::Mode(mode) => !accepts_commit(stored, epoch.generation, Some(mode)),
         _ => false,
     };
     let Some(mode) = stored else { return Ok(()) };
     if mutants::active(Mutant::WriteToLeftStore) {
         return Ok(());
     }
-    if admits(stored, epoch.generation, None) && !records.iter().any(new) {
+    if accepts_commit(stored, epoch.generation, None) && !records.iter().any(new) {
         return Ok(());
     }
     let current = ControllerEpoch { generation: mode.generation, term: 0 };
@@ -253,20 +253,20 @@ pub fn check(
 /// source store. The image's mode record (`sent`) must name this target. `sent` must not be older
 /// than the target's mode record (`stored`), and `position` must not be older than what the target
 /// has already `copied`.
-pub fn follows<S: StoreId, P: PartialOrd>(
+pub fn accepts_copy<S: StoreId, P: PartialOrd>(
     target: &S,
     stored: Option<&ModeRecord<S>>,
     copied: &P,
     sent: &ModeRecord<S>,
     position: &P,
 ) -> bool {
-    let is_for_target = sent.next.as_ref().is_some_and(|next| next.is(target));
+    let is_for_target = sent.next.as_ref().is_some_and(|next| next.is_same_as(target));
     is_for_target && position >= copied && stored.is_none_or(|it| sent.generation >= it.generation)
 }
 
 /// During a mode switch, the target store's report of how much metadata it has copied.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Confirmation<S = Store, P = (Position, u64)> {
+pub struct CopyConfirmation<S = Store, P = (Position, u64)> {
     pub target: S,
     /// How far the target has copied the source store, and the hash of the metadata at that
     /// position.
@@ -276,15 +276,15 @@ pub struct Confirmation<S = Store, P = (Position, u64)> {
 /// Builds the [`ModeRecord`] that commits a mode switch, from the current record `mode`. `decided`
 /// identifies the active controller's latest metadata. Returns `None` until the target store has
 /// confirmed that it holds that metadata.
-pub fn successor<S: StoreId, P: PartialEq>(
+pub fn switch_commit_record<S: StoreId, P: PartialEq>(
     mode: &ModeRecord<S>,
     decided: &P,
-    confirmed: Option<&Confirmation<S, P>>,
+    confirmed: Option<&CopyConfirmation<S, P>>,
     left_at_ms: i64,
 ) -> Option<ModeRecord<S>> {
     let next = mode.next.as_ref()?;
     let is_complete = |holds: &P| holds == decided || mutants::active(Mutant::LeaveTooEarly);
-    let confirmed = confirmed.filter(|it| it.target.is(next) && is_complete(&it.holds));
+    let confirmed = confirmed.filter(|it| it.target.is_same_as(next) && is_complete(&it.holds));
     confirmed.map(|_| ModeRecord {
         generation: mode.generation + 1,
         serves: next.clone(),
@@ -296,12 +296,12 @@ pub fn successor<S: StoreId, P: PartialEq>(
 /// Whether the source store has committed a mode switch to `target` that the target has not
 /// recorded yet. If so, the target's leader verifies the copied metadata and completes the switch.
 /// `source` and `stored` are the mode records of the source and the target.
-pub fn takes_over<S: StoreId>(
+pub fn should_take_over<S: StoreId>(
     target: &S,
     stored: Option<&ModeRecord<S>>,
     source: &ModeRecord<S>,
 ) -> bool {
-    source.serves.is(target) && stored.is_none_or(|it| source.generation > it.generation)
+    source.serves.is_same_as(target) && stored.is_none_or(|it| source.generation > it.generation)
 }
 
 #[cfg(test)]
@@ -312,25 +312,30 @@ mod tests {
     fn only_the_first_quorum_of_a_cluster_is_bootstrapped_on_open() {
         let voters = vec![InitialVoter { id: 1, endpoint: "127.0.0.1:9093".into() }];
         let home = Store::Raft { group: Uuid::from_u128(1), voters };
-        let first = Hint { generation: 1, home, target: None, lost_before: 0 };
-        assert_eq!(first.home_to_open(), first.home);
-        let switched = Hint { generation: 3, ..first };
-        let Store::Raft { voters, .. } = switched.home_to_open() else { panic!("another mode") };
+        let first = StoreHint { generation: 1, home, target: None, lost_before: 0 };
+        assert_eq!(first.store_to_open(), first.home);
+        let switched = StoreHint { generation: 3, ..first };
+        let Store::Raft { voters, .. } = switched.store_to_open() else { panic!("another mode") };
         assert!(voters.is_empty());
     }
 
     #[test]
     fn a_lost_store_stays_lost_after_later_observations() {
         let home = Store::ZooKeeper { connect: "zk1:2181".into() };
-        let known = Hint { generation: 1, home, target: None, lost_before: 0 };
-        assert!(known.serves(None));
-        let updated = known.learn(Seen::Peer(&Hint { lost_before: 3, ..known.clone() }));
-        assert!(!updated.serves(None));
-        assert_eq!(updated.learn(Seen::Peer(&known)), updated);
+        let known = StoreHint { generation: 1, home, target: None, lost_before: 0 };
+        assert!(known.is_store_serving(None));
+        let updated = known
+            .updated_with(StoreObservation::Peer(&StoreHint { lost_before: 3, ..known.clone() }));
+        assert!(!updated.is_store_serving(None));
+        assert_eq!(updated.updated_with(StoreObservation::Peer(&known)), updated);
         let home = updated.home.clone();
         let back = ModeRecord { generation: 2, serves: home.clone(), next: None, left_at_ms: 0 };
-        assert!(!updated.learn(Seen::Home(&back)).serves(Some(&back)));
+        assert!(!updated.updated_with(StoreObservation::Home(&back)).is_store_serving(Some(&back)));
         let bootstrapped = ModeRecord { generation: 3, ..back };
-        assert!(updated.learn(Seen::Home(&bootstrapped)).serves(Some(&bootstrapped)));
+        assert!(
+            updated
+                .updated_with(StoreObservation::Home(&bootstrapped))
+                .is_store_serving(Some(&bootstrapped))
+        );
     }
 }

@@ -12,7 +12,7 @@ use crate::{BrokerId, ClusterImage, ControllerId, Store, Uuid};
 
 /// The metadata in the target store of a mode switch, and the servers that have a session with it.
 #[derive(Clone, Debug, Default)]
-pub struct Contents {
+pub struct TargetContents {
     pub image: ClusterImage,
     /// The endpoints of the controllers that have a session, by id.
     pub live_controllers: BTreeMap<ControllerId, String>,
@@ -73,7 +73,8 @@ pub fn check_overwrite(
 ) -> Result<(), TargetError> {
     check_origin(source, found)?;
     let (ours, theirs) = (generation(source), generation(found));
-    let serves = !is_empty(found) && found.mode.as_ref().is_none_or(|mode| mode.serves.is(target));
+    let serves =
+        !is_empty(found) && found.mode.as_ref().is_none_or(|mode| mode.serves.is_same_as(target));
     if theirs > ours || (serves && theirs == ours) {
         return Err(TargetError::Diverged(theirs));
     }
@@ -90,7 +91,7 @@ pub fn check_overwrite(
 
 /// Checks that only servers of the `source` cluster have a session with the target store. Their
 /// sessions outlive a switch or a crash by up to the session timeout.
-pub fn check_unused(source: &ClusterImage, found: &Contents) -> Result<(), TargetError> {
+pub fn check_unused(source: &ClusterImage, found: &TargetContents) -> Result<(), TargetError> {
     for (id, endpoint) in &found.live_controllers {
         if source.controllers.get(id).is_none_or(|ours| ours.endpoint != *endpoint) {
             return Err(TargetError::InUse(format!(
@@ -195,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn bootstrap_ids_outweigh_other_ids() {
+    fn bootstrap_ids_take_precedence_over_other_ids() {
         let bootstrapped = |directory, topic, id| {
             let mut image = image(directory, topic, 1, raft());
             image.apply(&Record::Lineage(Lineage {
@@ -214,7 +215,8 @@ mod tests {
     fn sessions_of_other_servers_block_a_switch() {
         let check = |endpoint: &str, live_brokers| {
             let live_controllers = [(101, endpoint.to_owned())].into();
-            let found = Contents { live_controllers, live_brokers, ..Contents::default() };
+            let found =
+                TargetContents { live_controllers, live_brokers, ..TargetContents::default() };
             check_unused(&image(1, 10, 1, raft()), &found)
         };
         assert_eq!(check("a:1", [].into()), Ok(()));

@@ -10,7 +10,9 @@ use mutants::{Mutant, RecoveryPath};
 use uuid::Uuid;
 
 use crate::features::{Level, REPLICA_STATES};
-use crate::log_report::{LogReports, LogState, OpenLog, electable, most_complete};
+use crate::log_report::{
+    LogReports, LogState, OpenLogState, electable_replicas, most_complete_replicas,
+};
 use crate::{BrokerId, BrokerIds, ClusterImage, DeletionCause, Partition, ReplicaState};
 
 /// The minimum `janus.version` for unclean recovery. At lower levels, brokers do not report the log
@@ -51,13 +53,13 @@ pub fn elect(
     }
     let epoch = logs.iter().map(|(_, log)| log.leader_epoch).max().unwrap_or(0);
     let best = candidates(last, logs, || last_unclean_epoch(image, topic_id, partition));
-    let leader = *electable(image, partition, best).first()?;
+    let leader = *electable_replicas(image, partition, best).first()?;
     mutants::reach(RecoveryPath::UncleanRecovery);
     Some(Partition {
         leader: Some(leader),
         isr: BrokerIds::from_iter([leader]),
         elr: BrokerIds::new(),
-        ..partition.after_epoch(epoch)
+        ..partition.with_epoch_above(epoch)
     })
 }
 
@@ -75,7 +77,7 @@ pub fn required_replicas(image: &ClusterImage, partition: &Partition) -> BrokerI
 
 fn candidates(
     last: BrokerId,
-    mut logs: Vec<(BrokerId, OpenLog)>,
+    mut logs: Vec<(BrokerId, OpenLogState)>,
     unclean_epoch: impl FnOnce() -> Option<i32>,
 ) -> BrokerIds {
     let only_last = BrokerIds::from_iter([last]);
@@ -89,14 +91,14 @@ fn candidates(
         let end = own.end.offset;
         logs.retain(|(id, log)| *id == last || log.committed.offset >= end && log.end.offset > end);
     }
-    if most_complete(logs.clone()).contains(&last) {
+    if most_complete_replicas(logs.clone()).contains(&last) {
         return only_last;
     }
     // Ignore logs whose last leader epoch precedes the last unclean election, so that records
     // discarded by that election do not reappear.
     let unclean_epoch = unclean_epoch();
     logs.retain(|(id, log)| *id == last || log.end.epoch >= unclean_epoch);
-    Some(most_complete(logs)).filter(|best| !best.contains(&last)).unwrap_or(only_last)
+    Some(most_complete_replicas(logs)).filter(|best| !best.contains(&last)).unwrap_or(only_last)
 }
 
 fn last_unclean_epoch(image: &ClusterImage, topic_id: Uuid, partition: &Partition) -> Option<i32> {
@@ -119,15 +121,19 @@ mod tests {
     use super::*;
     use crate::log_report::LogEnd;
 
-    fn log(epoch: impl Into<Option<i32>>, high_watermark: i64, offset: i64) -> OpenLog {
+    fn log(epoch: impl Into<Option<i32>>, high_watermark: i64, offset: i64) -> OpenLogState {
         let end = LogEnd { epoch: epoch.into(), offset };
-        OpenLog { end, committed: LogEnd { offset: high_watermark, ..end }, ..OpenLog::default() }
+        OpenLogState {
+            end,
+            committed: LogEnd { offset: high_watermark, ..end },
+            ..OpenLogState::default()
+        }
     }
 
     #[test]
-    fn the_last_replica_leads_unless_another_one_has_more() {
+    fn the_last_replica_leads_unless_another_has_a_more_complete_log() {
         let deposed =
-            OpenLog { epoch_start_offset: 5, committed: log(1, 5, 5).end, ..log(2, 5, 30) };
+            OpenLogState { epoch_start_offset: 5, committed: log(1, 5, 5).end, ..log(2, 5, 30) };
         for (case, own, other, unclean_epoch, leader) in [
             ("equal", log(1, 5, 10), log(1, 10, 10), None, 1),
             ("lost tail", log(1, 10, 10), log(1, 10, 11), None, 2),

@@ -3,7 +3,7 @@
 #[path = "support/access.rs"]
 mod arbitrary;
 
-use metadata::control::admit;
+use metadata::control::check_command_level;
 use metadata::features::LATEST;
 use metadata::{ClusterImage, Command, ControlError, Defaults, FeatureLevels, Record, decide};
 use proptest::collection::vec;
@@ -12,7 +12,7 @@ use security::*;
 
 proptest! {
     #[test]
-    fn snapshots_and_deltas_carry_everything(old in vec(arbitrary::record(), 0..30), new in vec(arbitrary::record(), 0..30)) {
+    fn snapshots_and_deltas_preserve_acls_credentials_and_quotas(old in vec(arbitrary::record(), 0..30), new in vec(arbitrary::record(), 0..30)) {
         let (mut image, next) = (ClusterImage::from_records(&old), ClusterImage::from_records(&new));
         image.delta(&next).iter().for_each(|record| image.apply(record));
         prop_assert_eq!(&image, &next);
@@ -34,7 +34,7 @@ fn acl(permission: Permission, user: &str, topic: &str) -> AclBinding {
 }
 
 #[test]
-fn an_interrupted_change_never_allows_what_it_denies_and_a_resent_one_changes_nothing() {
+fn a_partial_acl_change_grants_no_extra_access_and_a_retry_is_a_no_op() {
     let acls = vec![
         acl(Permission::Allow, "a", "*"),
         acl(Permission::Deny, "a", "secret"),
@@ -66,7 +66,10 @@ fn acls_need_level_3_and_must_fit_into_a_znode() {
         )
     };
     let at = |level| ClusterImage::from_records(&[Record::FeatureLevels(FeatureLevels::at(level))]);
-    assert!(matches!(admit(&at(2), &create(1), LATEST), Err(ControlError::UnsupportedVersion(_))));
+    assert!(matches!(
+        check_command_level(&at(2), &create(1), LATEST),
+        Err(ControlError::UnsupportedVersion(_))
+    ));
     let outcome = |count| decide(&Defaults::default(), &at(3), &create(count));
     assert!(outcome(10_000).is_ok());
     assert!(matches!(outcome(11_000), Err(ControlError::PolicyViolation(_))));

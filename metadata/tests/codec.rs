@@ -32,7 +32,7 @@ use security::{
 #[test]
 fn golden_bytes() {
     for level in INITIAL..=LATEST {
-        let (path, text) = (format!("tests/golden/level-{level}"), added_by(level));
+        let (path, text) = (format!("tests/golden/level-{level}"), encodings_added_in(level));
         if level == LATEST && std::env::var_os("UPDATE").is_some() {
             std::fs::write(&path, &text).unwrap();
         }
@@ -41,7 +41,7 @@ fn golden_bytes() {
     }
 }
 
-fn added_by(level: Level) -> String {
+fn encodings_added_in(level: Level) -> String {
     let mut text = String::new();
     let mut line = |what: &str, value: String, bytes: Vec<u8>| {
         let name: String = value.chars().take_while(|it| it.is_alphanumeric()).collect();
@@ -97,7 +97,7 @@ fn a_newer_format_is_rejected_with_its_version() {
 }
 
 #[test]
-fn a_partition_whose_states_are_empty_again_has_the_first_encoding() {
+fn a_partition_with_cleared_replica_states_uses_the_original_encoding() {
     let offline = partition().states.with(1, ReplicaState::Offline);
     let online = offline.with(1, ReplicaState::Online);
     let encode = |states| codec::encode_records(&[Partition { states, ..partition() }.into()]);

@@ -35,7 +35,7 @@ use metadata::control::{
     AlterConfigs, AlterPartition, ConfigOperation, CreateTopic, Election, RegisterBroker,
     SetReplicaState, TopicSelector,
 };
-use metadata::log_report::{LogEnd, LogReport, LogReports, LogState, OpenLog, ReplicaLog};
+use metadata::log_report::{LogEnd, LogReport, LogReports, LogState, OpenLogState, ReplicaLog};
 use metadata::recovery::Step;
 use metadata::{
     Broker, ClusterImage, Command, ConfigResource, Controller, Defaults, FeatureLevels, Listener,
@@ -68,15 +68,17 @@ impl goldenscript::Runner for Runner {
     fn run(&mut self, command: &Self::Command, _: &Context) -> Result<String, Failure> {
         let mut arguments = command.consume_args();
         let output = match command.name.as_str() {
-            "state" => self.image.records().iter().map(line).collect(),
+            "state" => self.image.records().iter().map(format_record).collect(),
             "defaults" => self.set_defaults(&mut arguments)?,
             "level" => {
-                self.image.apply(&Record::FeatureLevels(FeatureLevels::at(next(&mut arguments)?)));
+                self.image.apply(&Record::FeatureLevels(FeatureLevels::at(next_argument(
+                    &mut arguments,
+                )?)));
                 String::new()
             }
-            "up" => self.up(&mut arguments)?,
+            "up" => self.start_brokers(&mut arguments)?,
             "cut" => {
-                let keep = next(&mut arguments)?;
+                let keep = next_argument(&mut arguments)?;
                 let name = arguments.next_pos().ok_or("no command")?;
                 self.decide(name, &mut arguments, keep)?
             }
@@ -102,14 +104,14 @@ impl Runner {
         let records = decide(&self.defaults, &self.image, command)?;
         let kept = &records[..keep.min(records.len())];
         kept.iter().for_each(|record| self.image.apply(record));
-        let mut output: String = kept.iter().map(line).collect();
+        let mut output: String = kept.iter().map(format_record).collect();
         if kept.len() < records.len() {
             writeln!(output, "({} lost)", records.len() - kept.len())?;
         }
         Ok(output)
     }
 
-    fn up(&mut self, arguments: &mut ArgumentConsumer<'_>) -> Result<String, Failure> {
+    fn start_brokers(&mut self, arguments: &mut ArgumentConsumer<'_>) -> Result<String, Failure> {
         let mut output = String::new();
         for argument in arguments.by_ref() {
             let (id, rack) = match argument {
@@ -170,11 +172,11 @@ impl Runner {
     ) -> Result<Command, Failure> {
         Ok(match name {
             "broker" => {
-                let id = next(arguments)?;
+                let id = next_argument(arguments)?;
                 let rack = arguments.take_key("rack").map(Into::into);
-                let previous = key(arguments, "previous")?;
-                let incarnation = key(arguments, "incarnation")?;
-                let directory: Option<u128> = key(arguments, "directory")?;
+                let previous = keyword_argument(arguments, "previous")?;
+                let incarnation = keyword_argument(arguments, "incarnation")?;
+                let directory: Option<u128> = keyword_argument(arguments, "directory")?;
                 let mut registration = self.registration(id, rack, previous, incarnation);
                 if let Some(directory) = directory {
                     registration.log_dirs = vec![Uuid::from_u128(directory)];
@@ -182,18 +184,18 @@ impl Runner {
                 Command::RegisterBroker(registration)
             }
             "fence" | "unfence" | "shutdown" => {
-                let id = next(arguments)?;
+                let id = next_argument(arguments)?;
                 let current = self.image.brokers.get(&id).map_or(-1, |it| it.epoch);
-                let epoch = key(arguments, "epoch")?.unwrap_or(current);
+                let epoch = keyword_argument(arguments, "epoch")?.unwrap_or(current);
                 match name {
                     "fence" => Command::FenceBroker { id, epoch },
                     "unfence" => Command::UnfenceBroker { id, epoch },
                     _ => Command::BeginControlledShutdown { id, epoch },
                 }
             }
-            "unregister" => Command::UnregisterBroker { id: next(arguments)? },
+            "unregister" => Command::UnregisterBroker { id: next_argument(arguments)? },
             "controller" => {
-                let id: i32 = next(arguments)?;
+                let id: i32 = next_argument(arguments)?;
                 Command::RegisterController(Controller {
                     id,
                     incarnation: Uuid::from_u128(1),
@@ -201,22 +203,25 @@ impl Runner {
                     directory_id: Uuid::from_u128(1),
                 })
             }
-            "topic" => Command::CreateTopic(self.topic(arguments)?),
+            "topic" => Command::CreateTopic(self.parse_create_topic(arguments)?),
             "delete" => Command::DeleteTopic {
-                topic: match key(arguments, "id")? {
+                topic: match keyword_argument(arguments, "id")? {
                     Some(id) => TopicSelector::Id(Uuid::from_u128(id)),
-                    None => TopicSelector::Name(text(arguments)?),
+                    None => TopicSelector::Name(text_argument(arguments)?),
                 },
             },
             "partitions" => Command::CreatePartitions {
-                topic: text(arguments)?,
-                count: next(arguments)?,
+                topic: text_argument(arguments)?,
+                count: next_argument(arguments)?,
                 assignments: assignments(arguments)?,
                 validate_only: flag(arguments, "validate"),
             },
-            "isr" => Command::AlterPartition(self.isr(arguments)?),
+            "isr" => Command::AlterPartition(self.parse_alter_partition(arguments)?),
             "elect" => Command::ElectLeader {
-                partition: TopicPartition { topic: text(arguments)?, partition: next(arguments)? },
+                partition: TopicPartition {
+                    topic: text_argument(arguments)?,
+                    partition: next_argument(arguments)?,
+                },
                 election: match arguments.next_pos() {
                     Some("preferred") => Election::Preferred,
                     Some("unclean") => Election::Unclean,
@@ -224,42 +229,50 @@ impl Runner {
                 },
             },
             "balance" => Command::BalanceLeaders {
-                imbalance_percentage: next(arguments)?,
-                limit: key(arguments, "limit")?.unwrap_or(usize::MAX),
+                imbalance_percentage: next_argument(arguments)?,
+                limit: keyword_argument(arguments, "limit")?.unwrap_or(usize::MAX),
             },
             "ids" => {
-                let broker = next(arguments)?;
+                let broker = next_argument(arguments)?;
                 let current = self.image.brokers.get(&broker).map_or(-1, |it| it.epoch);
-                let broker_epoch = key(arguments, "epoch")?.unwrap_or(current);
+                let broker_epoch = keyword_argument(arguments, "epoch")?.unwrap_or(current);
                 Command::AllocateProducerIds { broker, broker_epoch }
             }
             "config" => Command::AlterConfigs(alter_configs(arguments)?),
             "reassign" => Command::ReassignPartition {
-                partition: TopicPartition { topic: text(arguments)?, partition: next(arguments)? },
+                partition: TopicPartition {
+                    topic: text_argument(arguments)?,
+                    partition: next_argument(arguments)?,
+                },
                 replicas: match arguments.next_pos().ok_or("no replicas")? {
                     "cancel" => None,
                     list => Some(ids(list)?),
                 },
             },
-            "replica" | "logs" | "clear" | "restore" => self.about_logs(name, arguments)?,
+            "replica" | "logs" | "clear" | "restore" => {
+                self.replica_log_command(name, arguments)?
+            }
             "reconcile" => Command::Reconcile,
-            "form" => Command::FormCluster { cluster_id: text(arguments)?.to_string() },
+            "form" => Command::FormCluster { cluster_id: text_argument(arguments)?.to_string() },
             name => return Err(format!("unknown command {name}").into()),
         })
     }
 
     /// Handles the test script commands that concern the replica logs of an existing partition.
-    fn about_logs(
+    fn replica_log_command(
         &self,
         name: &str,
         arguments: &mut ArgumentConsumer<'_>,
     ) -> Result<Command, Failure> {
-        let id = TopicPartition { topic: text(arguments)?, partition: next(arguments)? };
+        let id = TopicPartition {
+            topic: text_argument(arguments)?,
+            partition: next_argument(arguments)?,
+        };
         let current = self.image.partitions.get(&id).ok_or("no such partition")?;
         let (topic_id, partition) = (self.image.topics[&id.topic].id, id.partition);
         Ok(match name {
             "replica" => {
-                let broker: i32 = next(arguments)?;
+                let broker: i32 = next_argument(arguments)?;
                 let state = match arguments.next_pos() {
                     Some("online") => ReplicaState::Online,
                     Some("read-only") => ReplicaState::ReadOnly,
@@ -268,17 +281,18 @@ impl Runner {
                 };
                 Command::SetReplicaState(SetReplicaState {
                     broker,
-                    broker_epoch: key(arguments, "epoch")?
+                    broker_epoch: keyword_argument(arguments, "epoch")?
                         .unwrap_or(self.image.brokers[&broker].epoch),
                     topic_id,
                     partition,
-                    leader_epoch: key(arguments, "leader_epoch")?.unwrap_or(current.leader_epoch),
+                    leader_epoch: keyword_argument(arguments, "leader_epoch")?
+                        .unwrap_or(current.leader_epoch),
                     state,
                 })
             }
             "logs" => Command::Recover(Step::Elect {
                 partitions: [(topic_id, partition)].into(),
-                reports: self.reports(topic_id, current, &text(arguments)?)?,
+                reports: self.parse_log_reports(topic_id, current, &text_argument(arguments)?)?,
                 accept_data_loss: flag(arguments, "accept"),
             }),
             "clear" => {
@@ -288,22 +302,27 @@ impl Runner {
             _ => Command::ElectReplica {
                 topic_id,
                 partition,
-                broker: next(arguments)?,
+                broker: next_argument(arguments)?,
                 log_epoch: 0,
             },
         })
     }
 
-    fn reports(&self, topic_id: Uuid, of: &Partition, logs: &str) -> Result<LogReports, Failure> {
+    fn parse_log_reports(
+        &self,
+        topic_id: Uuid,
+        of: &Partition,
+        logs: &str,
+    ) -> Result<LogReports, Failure> {
         let mut reports = LogReports::new();
         for log in logs.split(' ') {
             let (broker, end) = log.split_once(':').ok_or("no log end")?;
             let broker: i32 = broker.parse()?;
             let state = match end.split_once('@') {
-                Some((offset, epoch)) => LogState::Open(OpenLog {
+                Some((offset, epoch)) => LogState::Open(OpenLogState {
                     leader_epoch: of.leader_epoch,
                     end: LogEnd { epoch: Some(epoch.parse()?), offset: offset.parse()? },
-                    ..OpenLog::default()
+                    ..OpenLogState::default()
                 }),
                 None => LogState::Offline,
             };
@@ -315,14 +334,17 @@ impl Runner {
         Ok(reports)
     }
 
-    fn topic(&mut self, arguments: &mut ArgumentConsumer<'_>) -> Result<CreateTopic, Failure> {
-        let name = text(arguments)?;
-        let id = key(arguments, "id")?.unwrap_or_else(|| self.next_id());
+    fn parse_create_topic(
+        &mut self,
+        arguments: &mut ArgumentConsumer<'_>,
+    ) -> Result<CreateTopic, Failure> {
+        let name = text_argument(arguments)?;
+        let id = keyword_argument(arguments, "id")?.unwrap_or_else(|| self.next_id());
         Ok(CreateTopic {
             name,
             id: Uuid::from_u128(id),
-            partitions: key(arguments, "partitions")?.unwrap_or(-1),
-            replication_factor: key(arguments, "factor")?.unwrap_or(-1),
+            partitions: keyword_argument(arguments, "partitions")?.unwrap_or(-1),
+            replication_factor: keyword_argument(arguments, "factor")?.unwrap_or(-1),
             assignments: assignments(arguments)?.unwrap_or_default(),
             validate_only: flag(arguments, "validate"),
             configs: std::iter::from_fn(|| arguments.next_key())
@@ -331,12 +353,18 @@ impl Runner {
         })
     }
 
-    fn isr(&self, arguments: &mut ArgumentConsumer<'_>) -> Result<AlterPartition, Failure> {
-        let id = TopicPartition { topic: text(arguments)?, partition: next(arguments)? };
+    fn parse_alter_partition(
+        &self,
+        arguments: &mut ArgumentConsumer<'_>,
+    ) -> Result<AlterPartition, Failure> {
+        let id = TopicPartition {
+            topic: text_argument(arguments)?,
+            partition: next_argument(arguments)?,
+        };
         let partition = self.image.partitions.get(&id);
         let topic_id = self.image.topics.get(&id.topic).map_or(Uuid::nil(), |it| it.id);
         let leader = partition.and_then(|it| it.leader).unwrap_or(-1);
-        let broker = key(arguments, "by")?.unwrap_or(leader);
+        let broker = keyword_argument(arguments, "by")?.unwrap_or(leader);
         let epoch = self.image.brokers.get(&broker).map_or(-1, |it| it.epoch);
         let isr = arguments.next_pos().ok_or("no ISR")?.split(',').map(|member| {
             let (id, epoch) = member.split_once(':').unwrap_or((member, "-1"));
@@ -344,12 +372,12 @@ impl Runner {
         });
         Ok(AlterPartition {
             broker,
-            broker_epoch: key(arguments, "broker_epoch")?.unwrap_or(epoch),
-            topic_id: key(arguments, "id")?.map_or(topic_id, Uuid::from_u128),
+            broker_epoch: keyword_argument(arguments, "broker_epoch")?.unwrap_or(epoch),
+            topic_id: keyword_argument(arguments, "id")?.map_or(topic_id, Uuid::from_u128),
             partition: id.partition,
-            leader_epoch: key(arguments, "leader_epoch")?
+            leader_epoch: keyword_argument(arguments, "leader_epoch")?
                 .unwrap_or_else(|| partition.map_or(0, |it| it.leader_epoch)),
-            partition_epoch: key(arguments, "partition_epoch")?
+            partition_epoch: keyword_argument(arguments, "partition_epoch")?
                 .unwrap_or_else(|| partition.map_or(0, |it| it.partition_epoch)),
             isr: isr.collect::<Result<_, Failure>>()?,
             recovering: flag(arguments, "recovering"),
@@ -382,17 +410,17 @@ fn alter_configs(arguments: &mut ArgumentConsumer<'_>) -> Result<AlterConfigs, F
     Ok(AlterConfigs { resource, replace, operations, validate_only })
 }
 
-fn next<T: FromStr<Err: Error + 'static>>(
+fn next_argument<T: FromStr<Err: Error + 'static>>(
     arguments: &mut ArgumentConsumer<'_>,
 ) -> Result<T, Failure> {
     Ok(arguments.next_pos().ok_or("an argument is missing")?.parse()?)
 }
 
-fn text(arguments: &mut ArgumentConsumer<'_>) -> Result<Arc<str>, Failure> {
+fn text_argument(arguments: &mut ArgumentConsumer<'_>) -> Result<Arc<str>, Failure> {
     Ok(arguments.next_pos().ok_or("an argument is missing")?.into())
 }
 
-fn key<T: FromStr<Err: Error + 'static>>(
+fn keyword_argument<T: FromStr<Err: Error + 'static>>(
     arguments: &mut ArgumentConsumer<'_>,
     name: &str,
 ) -> Result<Option<T>, Failure> {
@@ -413,10 +441,10 @@ fn assignments(arguments: &mut ArgumentConsumer<'_>) -> Result<Option<Vec<Vec<i3
 }
 
 /// Formats a record as one readable line. Empty and false fields are omitted.
-fn line(record: &Record) -> String {
+fn format_record(record: &Record) -> String {
     let mut out = match record {
-        Record::Broker(it) => broker(it),
-        Record::Partition(it) => partition(it),
+        Record::Broker(it) => format_broker(it),
+        Record::Partition(it) => format_partition(it),
         Record::Topic(it) => {
             format!("topic {} id={} partitions={}", it.name, it.id.as_u128(), it.partitions)
         }
@@ -424,7 +452,9 @@ fn line(record: &Record) -> String {
         Record::LastBrokerEpoch(it) => format!("broker epochs up to {it} are used up"),
         Record::BrokerRemoved(id) => format!("broker {id} removed"),
         Record::Controller(it) => format!("controller {} at {}", it.id, it.endpoint),
-        Record::Config(it) => format!("config {} {}", resource(&it.resource), values(&it.values)),
+        Record::Config(it) => {
+            format!("config {} {}", format_resource(&it.resource), format_values(&it.values))
+        }
         Record::ProducerIds(it) => {
             format!("producer ids below {} to {} epoch={}", it.next, it.broker, it.broker_epoch)
         }
@@ -436,7 +466,7 @@ fn line(record: &Record) -> String {
     out
 }
 
-fn broker(it: &Broker) -> String {
+fn format_broker(it: &Broker) -> String {
     let mut out = format!("broker {} epoch={}", it.id, it.epoch);
     if let Some(rack) = &it.rack {
         out += &format!(" rack={rack}");
@@ -448,7 +478,7 @@ fn broker(it: &Broker) -> String {
     out
 }
 
-fn partition(it: &Partition) -> String {
+fn format_partition(it: &Partition) -> String {
     let leader = it.leader.map_or("none".into(), |id| id.to_string());
     let mut out = format!("{} leader={leader} replicas={:?} isr={:?}", it.id, it.replicas, it.isr);
     for (name, list) in [
@@ -479,7 +509,7 @@ fn partition(it: &Partition) -> String {
     out + &format!(" epochs={}.{}", it.leader_epoch, it.partition_epoch)
 }
 
-fn resource(resource: &ConfigResource) -> String {
+fn format_resource(resource: &ConfigResource) -> String {
     match resource {
         ConfigResource::Topic(name) => format!("topic/{name}"),
         ConfigResource::Broker(id) => format!("broker/{id}"),
@@ -489,7 +519,7 @@ fn resource(resource: &ConfigResource) -> String {
     }
 }
 
-fn values(values: &BTreeMap<String, String>) -> String {
+fn format_values(values: &BTreeMap<String, String>) -> String {
     if values.is_empty() {
         return "removed".into();
     }

@@ -33,7 +33,7 @@ fn move_all_to_broker_1(image: &mut ClusterImage) {
 }
 
 #[test]
-fn draining_a_large_broker_drops_no_proof() {
+fn draining_a_large_broker_drops_no_deletion_proof() {
     let mut image = cluster(DELETION_PROOFS_MAX + 1, &[1, 2]);
     let deletion =
         DeletionProof { sequence: 0, topic_id: Uuid::max(), cause: DeletionCause::TopicDeleted };
@@ -45,7 +45,7 @@ fn draining_a_large_broker_drops_no_proof() {
 }
 
 #[test]
-fn a_partition_holds_a_limited_number_of_proofs() {
+fn a_partition_holds_a_limited_number_of_deletion_proofs() {
     let mut image = cluster(1, &Vec::from_iter(1..=10));
     move_all_to_broker_1(&mut image);
     let partition = image.partitions.values().next().unwrap();

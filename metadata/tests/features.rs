@@ -2,10 +2,13 @@
 //! the finalized level.
 
 use metadata::contract::{broker, partition, states};
-use metadata::control::{Report, Server, SetReplicaState, UpdateFeatures, admit, confine};
+use metadata::control::{
+    Server, SetReplicaState, SupportedLevelReport, UpdateFeatures, check_command_level,
+    check_outcome_level,
+};
 use metadata::features::{
-    Build, FeatureUpdate, INITIAL, JANUS_VERSION, LATEST, Level, LevelError, Levels, Row, TABLE,
-    Table,
+    Build, FeatureTable, FeatureUpdate, INITIAL, JANUS_VERSION, LATEST, Level, LevelError,
+    LevelRequirement, Levels, TABLE,
 };
 use metadata::{
     Broker, ClusterImage, Command, Config, ConfigResource, ControlError, Controller, Defaults,
@@ -18,13 +21,13 @@ const GROUPS: &str = "group.version";
 
 /// A feature table for tests, in which the transaction and group features require different levels
 /// of `janus.version`.
-const EXTENDED: Table = Table(&[
-    Row { feature: JANUS_VERSION, level: 2, requires: 2 },
-    Row { feature: JANUS_VERSION, level: 3, requires: 3 },
-    Row { feature: TRANSACTIONS, level: 1, requires: 3 },
-    Row { feature: TRANSACTIONS, level: 2, requires: 3 },
-    Row { feature: JANUS_VERSION, level: 4, requires: 4 },
-    Row { feature: GROUPS, level: 1, requires: 4 },
+const EXTENDED: FeatureTable = FeatureTable(&[
+    LevelRequirement { feature: JANUS_VERSION, level: 2, requires: 2 },
+    LevelRequirement { feature: JANUS_VERSION, level: 3, requires: 3 },
+    LevelRequirement { feature: TRANSACTIONS, level: 1, requires: 3 },
+    LevelRequirement { feature: TRANSACTIONS, level: 2, requires: 3 },
+    LevelRequirement { feature: JANUS_VERSION, level: 4, requires: 4 },
+    LevelRequirement { feature: GROUPS, level: 1, requires: 4 },
 ]);
 
 fn levels(levels: &[(&str, Level)]) -> Levels {
@@ -103,14 +106,15 @@ fn controller() -> Controller {
 
 /// Returns a cluster at `janus.version` 1 in which broker 2 is fenced, and a request to upgrade it
 /// in which every server reports support for the latest level.
-fn upgraded() -> (ClusterImage, UpdateFeatures) {
+fn cluster_and_upgrade_request() -> (ClusterImage, UpdateFeatures) {
     let image = ClusterImage::from_records(&[
         Record::Controller(controller()),
         Record::Broker(broker(1, 1)),
         Record::Broker(Broker { fenced: true, ..broker(2, 2) }),
     ]);
-    let report =
-        |it: Server| (it, Some(Report { incarnation: it.incarnation(&image), max_level: LATEST }));
+    let report = |it: Server| {
+        (it, Some(SupportedLevelReport { incarnation: it.incarnation(&image), max_level: LATEST }))
+    };
     let reports = Server::registered(&image).map(report).collect();
     (image, UpdateFeatures { reports, ..UpdateFeatures::finalize(LATEST) })
 }
@@ -121,7 +125,7 @@ fn finalize(image: &ClusterImage, request: &UpdateFeatures) -> Outcome {
 
 #[test]
 fn finalizing_writes_one_record_once() {
-    let (mut image, request) = upgraded();
+    let (mut image, request) = cluster_and_upgrade_request();
     assert_eq!(
         finalize(&image, &UpdateFeatures { validate_only: true, ..request.clone() }),
         Ok(vec![])
@@ -136,10 +140,10 @@ fn finalizing_writes_one_record_once() {
 
 #[test]
 fn finalizing_names_every_server_that_is_not_ready() {
-    let (mut image, mut request) = upgraded();
+    let (mut image, mut request) = cluster_and_upgrade_request();
     image.apply(&Record::Broker(Broker { incarnation: Uuid::max(), ..broker(1, 3) }));
     request.reports.remove(&Server::Broker(2));
-    let outdated = Report { incarnation: Some(Uuid::max()), max_level: INITIAL };
+    let outdated = SupportedLevelReport { incarnation: Some(Uuid::max()), max_level: INITIAL };
     request
         .reports
         .extend([(Server::Controller(101), Some(outdated)), (Server::Controller(102), None)]);
@@ -156,7 +160,7 @@ fn finalizing_names_every_server_that_is_not_ready() {
 
 #[test]
 fn finalizing_is_rejected_during_a_mode_switch() {
-    let (mut image, request) = upgraded();
+    let (mut image, request) = cluster_and_upgrade_request();
     let serves = Store::Raft { group: Uuid::nil(), voters: Vec::new() };
     let next = Some(Store::ZooKeeper { connect: "z:1".into() });
     let mode = ModeRecord { generation: 1, serves, next, left_at_ms: 0 };
@@ -168,7 +172,7 @@ fn finalizing_is_rejected_during_a_mode_switch() {
 
 #[test]
 fn an_auto_created_internal_topic_blocks_finalizing_but_one_from_kafka_does_not() {
-    let (mut image, request) = upgraded();
+    let (mut image, request) = cluster_and_upgrade_request();
     let name = "__transaction_state";
     image.apply(&Record::Topic(Topic { name: name.into(), id: Uuid::max(), partitions: 1 }));
     assert!(finalize(&image, &request).unwrap_err().to_string().contains(name));
@@ -184,21 +188,21 @@ fn records_errors_and_registrations_are_checked_against_the_level() {
     let finalized = ClusterImage::from_records([&level]);
     let new = Record::DeletionProofRemoved(1);
     let passes = |image, records: &[&Record]| {
-        confine(image, Ok(records.iter().copied().cloned().collect()), LATEST).is_ok()
+        check_outcome_level(image, Ok(records.iter().copied().cloned().collect()), LATEST).is_ok()
     };
     assert!(!passes(&initial, &[&new]) && !passes(&initial, &[&new, &level]));
     assert!(passes(&finalized, &[&new]) && passes(&initial, &[&level, &new]));
     let error = Err(ControlError::InvalidFeatureUpdate("why".into()));
     assert_eq!(
-        confine(&finalized, error, INITIAL),
+        check_outcome_level(&finalized, error, INITIAL),
         Err(ControlError::InvalidRequest("why".into()))
     );
 
     let register = Command::RegisterController(controller());
-    assert_eq!(admit(&initial, &register, INITIAL), Ok(()));
-    assert_eq!(admit(&finalized, &register, LATEST), Ok(()));
+    assert_eq!(check_command_level(&initial, &register, INITIAL), Ok(()));
+    assert_eq!(check_command_level(&finalized, &register, LATEST), Ok(()));
     assert!(matches!(
-        admit(&finalized, &register, INITIAL),
+        check_command_level(&finalized, &register, INITIAL),
         Err(ControlError::UnsupportedVersion(_))
     ));
 }
@@ -216,13 +220,16 @@ fn replica_states_need_level_4() {
     });
     let record = Record::from(Partition { states: states(), ..partition("orders", 0, &[1]) });
     for (level, is_allowed) in [(3, false), (4, true)] {
-        assert_eq!(admit(&at(level), &command, LATEST).is_ok(), is_allowed);
-        assert_eq!(confine(&at(level), Ok(vec![record.clone()]), LATEST).is_ok(), is_allowed);
+        assert_eq!(check_command_level(&at(level), &command, LATEST).is_ok(), is_allowed);
+        assert_eq!(
+            check_outcome_level(&at(level), Ok(vec![record.clone()]), LATEST).is_ok(),
+            is_allowed
+        );
     }
 }
 
 #[test]
 fn a_reported_build_is_bounded_and_printable() {
-    assert_eq!(Build::reported("", 0), Build { id: "unknown".into(), max_level: INITIAL });
-    assert_eq!(Build::reported(&"a\n\x1b".repeat(1000), 2).id, "a".repeat(64));
+    assert_eq!(Build::from_report("", 0), Build { id: "unknown".into(), max_level: INITIAL });
+    assert_eq!(Build::from_report(&"a\n\x1b".repeat(1000), 2).id, "a".repeat(64));
 }

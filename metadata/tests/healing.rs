@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use metadata::healing::{Healer, MAINTENANCE, Obstacle, Options, Status, Usage};
+use metadata::healing::{DiskUsage, Healer, MAINTENANCE, Obstacle, Options, Status};
 use metadata::{
     Broker, BrokerId, ClusterImage, Command, Config, ConfigResource, Defaults, ModeRecord, Record,
     Store, Topic, TopicPartition, Uuid, contract, decide,
@@ -80,16 +80,17 @@ impl Cluster {
         for _ in 0..seconds {
             self.now += Duration::from_secs(1);
             let live = (1..=6).filter(|id| self.image.is_active(*id)).collect();
-            let commands = self.healer.step(self.options, &self.image, &live, self.now);
+            let commands =
+                self.healer.due_reassignments(self.options, &self.image, &live, self.now);
             commands.iter().for_each(|it| self.execute(it));
             moves += commands.len();
             for id in live {
-                if let Some(request) = self.healer.request_for(id) {
+                if let Some(request) = self.healer.usage_request_for(id) {
                     let sizes = (0..4).map(|index| ((TOPIC_ID, index), 100)).collect();
-                    self.healer.report(
+                    self.healer.record_usage(
                         id,
                         request,
-                        Usage { spare_bytes: Some(self.spare_bytes), sizes },
+                        DiskUsage { spare_bytes: Some(self.spare_bytes), sizes },
                     );
                 }
             }
@@ -167,7 +168,7 @@ fn nothing_moves_while_there_is_an_obstacle() {
 }
 
 #[test]
-fn the_moves_fit_together() {
+fn planned_moves_together_fit_into_the_free_disk_space() {
     let mut cluster = Cluster::without_broker_1();
     cluster.spare_bytes = 250;
     assert_eq!(cluster.run(3 * DELAY), 2);

@@ -158,7 +158,7 @@ fn a_topic_recreated_with_another_id_is_removed_and_created() {
 
 /// An image with `topics` topics of eight partitions each, so that the image's tree maps span
 /// several nodes.
-fn large(topics: usize) -> ClusterImage {
+fn large_image(topics: usize) -> ClusterImage {
     let records = (0..topics).flat_map(|number| topic_records(&format!("topic-{number}"), number));
     ClusterImage::from_records(&records.collect::<Vec<_>>())
 }
@@ -183,7 +183,7 @@ fn assert_delta_yields(before: &ClusterImage, after: &ClusterImage) {
 
 #[test]
 fn a_delta_misses_no_change_in_a_large_image() {
-    let before = large(40);
+    let before = large_image(40);
     for partition in before.partitions.values() {
         let mut after = before.clone();
         let changed = Partition { leader: Some(2), leader_epoch: 1, ..Partition::clone(partition) };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use metadata::contract::{Contenders, contract};
+use metadata::contract::{StoreFixture, check_store_contract};
 use metadata::memory::{Interruption, MemoryStore};
 use metadata::{Cluster, CommitError, ControllerId, MetadataStore, Record};
 
@@ -20,7 +20,7 @@ impl InMemory {
 }
 
 #[async_trait]
-impl Contenders for InMemory {
+impl StoreFixture for InMemory {
     fn stores(&self) -> Vec<(ControllerId, Arc<dyn MetadataStore>)> {
         (1..=3).map(|id| (id, self.store.clone() as Arc<dyn MetadataStore>)).collect()
     }
@@ -39,7 +39,7 @@ impl Contenders for InMemory {
 async fn the_memory_store_passes_the_contract_test() {
     let mut contenders = InMemory { store: Arc::new(MemoryStore::new(1)), next: 0 };
     contenders.elect();
-    contract(&mut contenders).await;
+    check_store_contract(&mut contenders).await;
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use metadata::{Broker, BrokerId, ClusterImage, Command, Defaults, Partition, Rec
 
 /// Returns the brokers that may be unregistered. Brokers 1 to 3 have a replica, and are fenced
 /// unless they are in `isr`. Broker 4 has none.
-fn removable(isr: &[BrokerId]) -> Vec<BrokerId> {
+fn removable_brokers(isr: &[BrokerId]) -> Vec<BrokerId> {
     let mut image = ClusterImage::default();
     for id in 1..=4 {
         let fenced = id != 4 && !isr.contains(&id);
@@ -21,7 +21,7 @@ fn removable(isr: &[BrokerId]) -> Vec<BrokerId> {
 
 #[test]
 fn a_broker_that_the_minimum_isr_needs_cannot_be_unregistered() {
-    assert_eq!(removable(&[1, 2, 3]), [1, 2, 3, 4]);
-    assert_eq!(removable(&[1, 2]), [3, 4]);
-    assert_eq!(removable(&[1]), [2, 3, 4]);
+    assert_eq!(removable_brokers(&[1, 2, 3]), [1, 2, 3, 4]);
+    assert_eq!(removable_brokers(&[1, 2]), [3, 4]);
+    assert_eq!(removable_brokers(&[1]), [2, 3, 4]);
 }

@@ -18,13 +18,13 @@ use metadata::{
     Partition, Record, ReplicaState, TopicPartition, Uuid, decide,
 };
 use proptest::prelude::*;
-use steps::{Script, Step, step};
+use steps::{CommandGenerator, Step, step};
 
-struct World {
+struct ClusterModel {
     defaults: Defaults,
     image: ClusterImage,
-    data: BTreeMap<TopicPartition, Data>,
-    script: Script,
+    data: BTreeMap<TopicPartition, AcknowledgedData>,
+    script: CommandGenerator,
     /// The highest (leader epoch, partition epoch) seen so far, by topic id and partition.
     epochs: BTreeMap<(Uuid, TopicPartition), (i32, i32)>,
     producer_ids: i64,
@@ -32,20 +32,20 @@ struct World {
 
 /// The test model's record of which replicas have a partition's acknowledged records.
 #[derive(Clone, Debug, Default)]
-struct Data {
+struct AcknowledgedData {
     /// The replicas that have all acknowledged records. If empty, some records are permanently
     /// lost.
     complete: BTreeSet<BrokerId>,
 }
 
-impl World {
+impl ClusterModel {
     fn new(elr_enabled: bool, level: Level) -> Self {
         let levels = (level > INITIAL).then(|| Record::FeatureLevels(FeatureLevels::at(level)));
         Self {
             defaults: Defaults { elr_enabled, ..Defaults::default() },
             image: ClusterImage::from_records(&levels),
             data: BTreeMap::new(),
-            script: Script::default(),
+            script: CommandGenerator::default(),
             epochs: BTreeMap::new(),
             producer_ids: 0,
         }
@@ -61,7 +61,7 @@ impl World {
         let again = decide(&self.defaults, &self.image, &command);
         assert_eq!(outcome, again, "a decision is a function");
         let Ok(records) = outcome else { return };
-        if let Some(id) = self.loses_data(&command) {
+        if let Some(id) = self.broker_losing_data(&command) {
             for data in self.data.values_mut() {
                 data.complete.remove(&id);
             }
@@ -81,7 +81,7 @@ impl World {
     /// The broker that lost its unsynced data, if `command` registers one after an unclean
     /// shutdown. The loss is modeled only with ELR enabled, because nothing protects against it
     /// otherwise.
-    fn loses_data(&self, command: &Command) -> Option<BrokerId> {
+    fn broker_losing_data(&self, command: &Command) -> Option<BrokerId> {
         match command {
             Command::RegisterBroker(it) if it.previous_epoch.is_none() => {
                 let before = self.image.brokers.get(&it.id);
@@ -123,7 +123,7 @@ impl World {
             // checks.
             *epochs = (after.leader_epoch, after.partition_epoch);
             let holders = after.isr.iter().copied().collect();
-            self.data.insert(after.id.clone(), Data { complete: holders });
+            self.data.insert(after.id.clone(), AcknowledgedData { complete: holders });
             return;
         }
         let known = known.expect("checked above");
@@ -215,7 +215,7 @@ impl World {
     }
 }
 
-impl World {
+impl ClusterModel {
     fn check(&self) {
         for partition in self.image.partitions.values() {
             self.check_partition(partition);
@@ -292,7 +292,7 @@ proptest! {
         elr_enabled in prop::bool::weighted(0.8),
         level in prop_oneof![1 => Just(INITIAL), 1 => Just(REPLICA_STATES - 1), 3 => Just(LATEST)],
     ) {
-        let mut world = World::new(elr_enabled, level);
+        let mut world = ClusterModel::new(elr_enabled, level);
         for (step, cut) in &steps {
             world.run(step, *cut);
         }

@@ -9,12 +9,12 @@ use authentication::Properties;
 use authentication::oauth::{JWKS_URL, Validator};
 use config::ConfigError;
 
-use crate::scope::Scope;
+use crate::scope::ListenerScope;
 
 const FILE_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The handle of a thread that fetches a JWKS. The thread ends when this is dropped.
-pub struct KeyRefresh(SyncSender<()>);
+pub struct KeyRefreshHandle(SyncSender<()>);
 
 struct Refresher {
     url: String,
@@ -25,11 +25,11 @@ struct Refresher {
     backoff_max: Duration,
 }
 
-impl KeyRefresh {
+impl KeyRefreshHandle {
     /// Fetches the OAuth provider's signing keys, and starts the thread that refreshes them. If the
     /// provider is unavailable, the broker still starts and the thread retries.
     pub(crate) fn start(
-        scope: &Scope<'_>,
+        scope: &ListenerScope<'_>,
         validator: Arc<Validator>,
         ssl: Properties,
     ) -> Result<Option<Self>, ConfigError> {

@@ -11,11 +11,11 @@ mod zookeeper;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use config::{Role, Server, Settings, setting};
+use config::{Role, ServerConfig, Settings, setting};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use telemetry::{LogFormat, Logging};
+use telemetry::{LogFormat, LoggingConfig};
 
-pub use self::jwks::KeyRefresh;
+pub use self::jwks::KeyRefreshHandle;
 pub use self::listener::{EnabledMechanism, ListenerSecurity};
 pub use self::reload::Reloader;
 pub use self::security::Security;
@@ -32,8 +32,8 @@ pub struct ServerArguments {
 
 impl ServerArguments {
     /// Loads the configuration and starts logging. On failure, prints the error and returns the exit code.
-    pub fn initialize(&self, role: Role) -> Result<Server, ExitCode> {
-        let server = Server::load(role, &self.file, &self.overrides, config::environment());
+    pub fn initialize(&self, role: Role) -> Result<ServerConfig, ExitCode> {
+        let server = ServerConfig::load(role, &self.file, &self.overrides, config::environment());
         let server = server.map_err(|errors| {
             eprintln!("{errors}");
             ExitCode::from(2)
@@ -55,10 +55,10 @@ fn raise_open_file_limit() {
     }
 }
 
-fn logging(role: Role, settings: &Settings) -> Logging {
+fn logging(role: Role, settings: &Settings) -> LoggingConfig {
     let json = settings.get(setting!("janus.log.format")) == "json";
     let role = if role == Role::Broker { "broker" } else { "controller" };
-    Logging {
+    LoggingConfig {
         format: if json { LogFormat::Json } else { LogFormat::Text },
         directory: settings
             .get(setting!("janus.log.dir"))

@@ -7,8 +7,8 @@ use authentication::{MappingRules, Mechanism, Properties, jaas, oauth};
 use config::{ConfigError, Listener, SecurityProtocol, Settings, setting};
 use tls::Acceptor;
 
-use crate::jwks::KeyRefresh;
-use crate::scope::Scope;
+use crate::jwks::KeyRefreshHandle;
+use crate::scope::ListenerScope;
 
 #[derive(Clone, Default)]
 pub struct ListenerSecurity {
@@ -26,7 +26,7 @@ pub struct EnabledMechanism {
     pub verifier: Verifier,
     /// The longest SASL session before a client must reauthenticate (`connections.max.reauth.ms`).
     pub session_ms_max: Option<u64>,
-    pub key_refresh: Option<KeyRefresh>,
+    pub key_refresh: Option<KeyRefreshHandle>,
 }
 
 impl ListenerSecurity {
@@ -42,7 +42,7 @@ impl ListenerSecurity {
         previous: Option<&Self>,
     ) -> Result<Self, ConfigError> {
         let (protocol, mut loaded) = (listener.security_protocol, Self::default());
-        let scope = Scope::of_listener(settings, listener);
+        let scope = ListenerScope::of_listener(settings, listener);
         if protocol != SecurityProtocol::Plaintext || settings.authorizer().is_some() {
             scope.check_classes("principal.")?;
         }
@@ -62,7 +62,7 @@ impl ListenerSecurity {
             loaded.login_bytes_max = scope.number("sasl.server.max.receive.size") as usize;
             let known = previous.map_or(&[][..], |it| &it.mechanisms);
             for mechanism in scope.mechanisms()? {
-                let scope = Scope::new(settings, &listener.name, Some(mechanism));
+                let scope = ListenerScope::new(settings, &listener.name, Some(mechanism));
                 loaded.mechanisms.push(EnabledMechanism::load(&scope, mechanism, section, known)?);
             }
         }
@@ -73,7 +73,7 @@ impl ListenerSecurity {
                 Some(previous) if previous.ssl_properties == loaded.ssl_properties => {
                     previous.tls.clone()
                 }
-                _ => Some(replacement(&scope, previous.and_then(|it| it.tls.as_ref()))?),
+                _ => Some(replacement_acceptor(&scope, previous.and_then(|it| it.tls.as_ref()))?),
             };
         }
         Ok(loaded)
@@ -82,7 +82,10 @@ impl ListenerSecurity {
 
 /// Builds a listener's new TLS acceptor. Fails rather than replace a working certificate with one
 /// that peers would reject.
-fn replacement(scope: &Scope<'_>, previous: Option<&Acceptor>) -> Result<Acceptor, ConfigError> {
+fn replacement_acceptor(
+    scope: &ListenerScope<'_>,
+    previous: Option<&Acceptor>,
+) -> Result<Acceptor, ConfigError> {
     let acceptor = scope.acceptor()?;
     if let Some(previous) = previous {
         acceptor.stores().check_hosts(previous.stores()).map_err(|error| scope.tls_error(error))?;
@@ -97,7 +100,7 @@ fn replacement(scope: &Scope<'_>, previous: Option<&Acceptor>) -> Result<Accepto
 
 impl EnabledMechanism {
     fn load(
-        scope: &Scope<'_>,
+        scope: &ListenerScope<'_>,
         mechanism: Mechanism,
         section: &[jaas::Entry],
         known: &[Arc<Self>],
@@ -118,9 +121,11 @@ impl EnabledMechanism {
         let verifier = Verifier::new(mechanism, &scope.properties, &options)
             .map_err(|it| scope.sasl_error(it))?;
         let key_refresh = match &verifier {
-            Verifier::OAuthBearer(validator) => {
-                KeyRefresh::start(scope, validator.clone(), oauth::provider_ssl(&options))?
-            }
+            Verifier::OAuthBearer(validator) => KeyRefreshHandle::start(
+                scope,
+                validator.clone(),
+                oauth::provider_ssl_properties(&options),
+            )?,
             _ => None,
         };
         let session_ms_max = Some(scope.number("connections.max.reauth.ms")).filter(|ms| *ms > 0);

@@ -11,8 +11,8 @@ use std::thread;
 use std::time::Duration;
 
 use grpc::auth::Secret;
-use telemetry::{Kind, Page};
-use tls::{Stores, Trial};
+use telemetry::{Kind, MetricsPage};
+use tls::{Stores, TestHandshake};
 
 /// Reloads credentials when their files change. Its polling thread starts when the first one is
 /// registered, and stops when this is dropped.
@@ -34,7 +34,7 @@ struct Entry {
 
 #[derive(Clone)]
 enum Credential {
-    Stores(Stores, Option<Trial>),
+    Stores(Stores, Option<TestHandshake>),
     Secret(Secret, PathBuf),
 }
 
@@ -53,14 +53,14 @@ impl Reloader {
     /// Watches a key store and trust store for changes, replacing any registered under `name`.
     /// `trial` is an extra validation of the stores, for those that servers use to connect to each
     /// other.
-    pub fn watch(&self, name: &str, stores: &Stores, trial: Option<Trial>) {
-        if let Some(warning) = stores.warning().or_else(|| stores.check(trial?).err()) {
+    pub fn watch(&self, name: &str, stores: &Stores, trial: Option<TestHandshake>) {
+        if let Some(warning) = stores.warning().or_else(|| stores.check_handshake(trial?).err()) {
             tracing::warn!("{name}: {warning}");
         }
         self.insert(name, Credential::Stores(stores.clone(), trial));
     }
 
-    pub fn forget(&self, name: &str) {
+    pub fn unwatch(&self, name: &str) {
         self.0.entries().remove(name);
     }
 
@@ -85,7 +85,7 @@ impl Reloader {
         }
     }
 
-    pub(crate) fn measure(&self, page: &mut Page) {
+    pub(crate) fn write_metrics(&self, page: &mut MetricsPage) {
         let entries = self.0.entries();
         let help = "Unix time at which the first certificate of a store expires";
         let mut expiry =
@@ -146,7 +146,7 @@ impl Credential {
     fn reload(&self) -> Result<bool, Box<dyn Error>> {
         Ok(match self {
             Self::Stores(stores, None) => stores.reload()?,
-            Self::Stores(stores, Some(trial)) => stores.reload_after(*trial)?,
+            Self::Stores(stores, Some(trial)) => stores.reload_if_handshake_works(*trial)?,
             Self::Secret(secret, path) => secret.reload(path)?,
         })
     }

@@ -25,14 +25,14 @@ const BUILT_IN_CLASSES: [&str; 15] = [
     "ScramServerCallbackHandler",
 ];
 
-pub(crate) struct Scope<'a> {
+pub(crate) struct ListenerScope<'a> {
     settings: &'a Settings,
     listener: &'a str,
     mechanism: Option<&'static str>,
     pub(crate) properties: Properties,
 }
 
-impl<'a> Scope<'a> {
+impl<'a> ListenerScope<'a> {
     pub(crate) fn new(
         settings: &'a Settings,
         listener: &'a str,
@@ -49,13 +49,17 @@ impl<'a> Scope<'a> {
 
     pub(crate) fn of_listener(settings: &'a Settings, listener: &'a Listener) -> Self {
         let scope = Self::new(settings, &listener.name, None);
-        if listener.security_protocol.has_sasl() { scope.own_client_auth() } else { scope }
+        if listener.security_protocol.has_sasl() {
+            scope.without_ssl_only_settings()
+        } else {
+            scope
+        }
     }
 
     /// Removes `ssl.principal.mapping.rules` from this listener's settings, and also
     /// `ssl.client.auth` unless it has the listener's prefix. In Kafka, these apply only to
     /// listeners with the SSL security protocol (KIP-684).
-    pub(crate) fn own_client_auth(mut self) -> Self {
+    pub(crate) fn without_ssl_only_settings(mut self) -> Self {
         self.properties.remove("ssl.principal.mapping.rules");
         if self.settings.listener_override(self.listener, "ssl.client.auth").is_none() {
             self.properties.remove("ssl.client.auth");
@@ -144,7 +148,7 @@ impl<'a> Scope<'a> {
         reason: impl Display,
         suggestion: impl Into<String>,
     ) -> ConfigError {
-        let (name, origin) = self.settings.listener_place(self.listener, self.mechanism, key);
+        let (name, origin) = self.settings.listener_key_origin(self.listener, self.mechanism, key);
         ConfigError {
             origin,
             reason: format!("{name}: {reason} (listener {})", self.listener),

@@ -6,15 +6,15 @@ use std::time::Duration;
 use authentication::client::Login;
 use authentication::{Mechanism, UnsupportedMechanism, jaas};
 use config::{
-    ConfigError, ConfigErrors, Listener, METRICS_LISTENER, Role, Server, Settings, setting,
+    ConfigError, ConfigErrors, Listener, METRICS_LISTENER, Role, ServerConfig, Settings, setting,
 };
 use grpc::auth::Secret;
-use tls::{Acceptor, Connector, Trial};
+use tls::{Acceptor, Connector, TestHandshake};
 use tokio::net::TcpListener;
 
 use crate::listener::ListenerSecurity;
 use crate::reload::Reloader;
-use crate::scope::Scope;
+use crate::scope::ListenerScope;
 use crate::zookeeper;
 
 const SECRET_FILE: &str = "janus.cluster.secret.file";
@@ -40,9 +40,9 @@ pub struct Security {
 }
 
 impl Security {
-    /// Loads a server's credentials, except those of broker listeners (see [`Security::listener`]).
-    pub fn load(role: Role, server: &Server) -> Result<Self, ConfigErrors> {
-        let Server { settings, listeners } = server;
+    /// Loads a server's credentials, except those of broker listeners (see [`Security::load_listener`]).
+    pub fn load(role: Role, server: &ServerConfig) -> Result<Self, ConfigErrors> {
+        let ServerConfig { settings, listeners } = server;
         let interval = settings.get(setting!("janus.security.reload.interval.ms")).unsigned_abs();
         let reloader = Reloader::new(Duration::from_millis(interval));
         let jaas = read_jaas_file(settings)?;
@@ -53,14 +53,15 @@ impl Security {
             reloader,
             ..Self::default()
         };
-        security.load_controllers(role, server)?;
+        security.load_controller_listener(role, server)?;
         if settings.get(setting!("janus.metrics.ssl.enable")) {
-            let acceptor =
-                Scope::new(settings, METRICS_LISTENER, None).own_client_auth().acceptor()?;
+            let acceptor = ListenerScope::new(settings, METRICS_LISTENER, None)
+                .without_ssl_only_settings()
+                .acceptor()?;
             security.reloader.watch(METRICS_LISTENER, acceptor.stores(), None);
             security.metrics = Some(acceptor);
         }
-        if let Some(listener) = listeners.named(&listeners.inter_broker) {
+        if let Some(listener) = listeners.find_by_name(&listeners.inter_broker) {
             security.load_inter_broker(settings, listener)?;
             if listener.security_protocol.has_tls() && !listeners.controller_protocol.has_tls() {
                 tracing::warn!(
@@ -80,7 +81,7 @@ impl Security {
     }
 
     /// Loads one listener of a broker, and keeps what has not changed since `previous`. May block on the network.
-    pub fn listener(
+    pub fn load_listener(
         &self,
         settings: &Settings,
         listener: &Listener,
@@ -96,7 +97,10 @@ impl Security {
         listener: &Listener,
     ) -> Result<(), tls::Error> {
         let Some(connector) = &self.inter_broker_tls else { return Ok(()) };
-        connector.stores().reconfigure(&Scope::of_listener(settings, listener).properties).map(drop)
+        connector
+            .stores()
+            .reconfigure(&ListenerScope::of_listener(settings, listener).properties)
+            .map(drop)
     }
 
     /// Adds TLS and the security metrics to a bound `janus.metrics.listener`.
@@ -105,17 +109,17 @@ impl Security {
         telemetry::Endpoint {
             listener,
             tls: self.metrics.clone(),
-            extra_metrics: Arc::new(move |page| reloader.measure(page)),
+            extra_metrics: Arc::new(move |page| reloader.write_metrics(page)),
         }
     }
 
-    fn load_controllers(
+    fn load_controller_listener(
         &mut self,
         role: Role,
-        Server { settings, listeners }: &Server,
+        ServerConfig { settings, listeners }: &ServerConfig,
     ) -> Result<(), ConfigError> {
         let (name, protocol) = (&listeners.controller, listeners.controller_protocol);
-        let mut scope = Scope::new(settings, name, None);
+        let mut scope = ListenerScope::new(settings, name, None);
         // Ignore the mapping rules, because controllers derive no principal from a certificate.
         scope.properties.remove("ssl.principal.mapping.rules");
         if protocol.has_sasl() {
@@ -131,18 +135,22 @@ impl Security {
                 ));
             }
             tracing::info!("{reason}");
-            scope = scope.own_client_auth();
+            scope = scope.without_ssl_only_settings();
         }
         if protocol.has_tls() {
             let connector = scope.connector()?;
-            let trial = if role == Role::Broker { Trial::Client } else { Trial::ClientAndServer };
+            let trial = if role == Role::Broker {
+                TestHandshake::Client
+            } else {
+                TestHandshake::ClientAndServer
+            };
             self.reloader.watch("controller-client", connector.stores(), Some(trial));
             self.controllers.connector = Some(connector);
         }
         let is_optional = settings.get(setting!("janus.controller.ssl.optional"));
         if role == Role::Controller && (protocol.has_tls() || is_optional) {
             let acceptor = scope.acceptor()?;
-            self.reloader.watch(name, acceptor.stores(), Some(Trial::ClientAndServer));
+            self.reloader.watch(name, acceptor.stores(), Some(TestHandshake::ClientAndServer));
             self.controllers.acceptor = Some(acceptor);
             self.controllers.is_optional = is_optional;
             if is_optional {
@@ -159,10 +167,14 @@ impl Security {
         settings: &Settings,
         listener: &Listener,
     ) -> Result<(), ConfigError> {
-        let scope = Scope::of_listener(settings, listener);
+        let scope = ListenerScope::of_listener(settings, listener);
         if listener.security_protocol.has_tls() {
             let connector = scope.connector()?;
-            self.reloader.watch("broker-client", connector.stores(), Some(Trial::ClientAndServer));
+            self.reloader.watch(
+                "broker-client",
+                connector.stores(),
+                Some(TestHandshake::ClientAndServer),
+            );
             self.inter_broker_tls = Some(connector);
         }
         let secret_suffices =
@@ -188,7 +200,7 @@ impl Security {
                 "add it to sasl.enabled.mechanisms",
             ));
         }
-        let scope = Scope::new(settings, &listener.name, Some(mechanism));
+        let scope = ListenerScope::new(settings, &listener.name, Some(mechanism));
         let options = scope.jaas_options(mechanism, self.jaas_section(listener))?;
         let login = Login::new(mechanism, &scope.properties, &options);
         self.inter_broker_login = Some(login.map_err(|error| scope.sasl_error(error))?);

@@ -20,7 +20,8 @@ pub(crate) fn load(
     if let Some(tls) = &tls {
         reloader.watch("zookeeper-client", tls.stores(), None);
     }
-    let (login, set_acl) = (login(settings, file)?, settings.get(setting!("zookeeper.set.acl")));
+    let (login, set_acl) =
+        (sasl_credentials(settings, file)?, settings.get(setting!("zookeeper.set.acl")));
     if set_acl && login.is_none() && tls.as_ref().is_none_or(|tls| tls.stores().chain().is_empty())
     {
         let suggestion = format!(
@@ -38,7 +39,10 @@ pub(crate) fn load(
     Ok(ZooKeeperSecurity { tls, login, set_acl, dedicated_connect })
 }
 
-fn login(settings: &Settings, file: &jaas::File) -> Result<Option<(String, String)>, ConfigError> {
+fn sasl_credentials(
+    settings: &Settings,
+    file: &jaas::File,
+) -> Result<Option<(String, String)>, ConfigError> {
     let suggestion = "for ZooKeeper, use org.apache.zookeeper.server.auth.DigestLoginModule with username and password";
     let section = file.get(settings.get(setting!("janus.zookeeper.sasl.jaas.section")));
     let (key, entry) = match (

@@ -1,6 +1,6 @@
 //! Tests that each security setting either takes effect or is rejected with an error that names it.
 
-use config::{ConfigErrors, Role, Server};
+use config::{ConfigErrors, Role, ServerConfig};
 use startup::{ListenerSecurity, Security};
 
 const SASL: &str = "listeners=SASL_PLAINTEXT://127.0.0.1:2,PLAINTEXT://127.0.0.1:1";
@@ -23,15 +23,16 @@ fn load(settings: &[&str]) -> Result<(Security, ListenerSecurity), ConfigErrors>
         .iter()
         .filter_map(|it| it.split_once('='))
         .map(|(name, value)| (name.into(), value.into()));
-    let server = Server::load(Role::Broker, file.path(), &overrides, variables)?;
+    let server = ServerConfig::load(Role::Broker, file.path(), &overrides, variables)?;
     assert!(!format!("{server:?} {:?}", server.settings.warnings()).contains("hunter2"));
     let security = Security::load(Role::Broker, &server)?;
-    let listener = security.listener(&server.settings, &server.listeners.listeners[0], None)?;
+    let listener =
+        security.load_listener(&server.settings, &server.listeners.listeners[0], None)?;
     Ok((security, listener))
 }
 
 #[test]
-fn what_cannot_be_honored_is_rejected_without_showing_passwords() {
+fn invalid_security_settings_are_rejected_without_showing_passwords() {
     let scram = "sasl.enabled.mechanisms=SCRAM-SHA-512";
     let variable = format!("sasl.jaas.config={}", PLAIN.replace("hunter2", "${env:PASSWORD}"));
     let cases: &[(&[&str], &str)] = &[
@@ -119,7 +120,7 @@ fn variables_jaas_files_and_the_controller_protocol_take_effect() {
     assert!(security.controllers.connector.is_some());
 }
 
-fn accepts(listener: &ListenerSecurity, password: &str) -> bool {
+fn accepts_password(listener: &ListenerSecurity, password: &str) -> bool {
     let mut exchange = listener.mechanisms[0].verifier.start();
     exchange.step(format!("\0a\0{password}").as_bytes(), 0, |_, _| None).is_ok()
 }
@@ -136,12 +137,15 @@ fn only_an_entry_with_a_mechanism_prefix_overrides_the_jaas_file() {
     ] {
         let entry = format!("{prefix}sasl.jaas.config={}", PLAIN.replace("hunter2", "other"));
         let (_, listener) = load(&[SASL, "sasl.enabled.mechanisms=PLAIN", &path, &entry]).unwrap();
-        assert_eq!(["other", "hunter2"].map(|it| accepts(&listener, it)), [overrides, !overrides]);
+        assert_eq!(
+            ["other", "hunter2"].map(|it| accepts_password(&listener, it)),
+            [overrides, !overrides]
+        );
     }
 }
 
 #[test]
-fn providers_supply_passwords_or_name_what_is_missing() {
+fn config_providers_supply_passwords_or_report_what_is_missing() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().display().to_string();
     for (name, text) in [("allowed", "a=hunter2\nb=hunter"), ("digit", "2")] {
@@ -167,7 +171,7 @@ fn providers_supply_passwords_or_name_what_is_missing() {
         ])
     };
     for password in ["${file:@/allowed:a}", "${file:@/allowed:b}${dir:@:digit}", "${env:KAFKA_A}"] {
-        assert!(accepts(&with(password).unwrap().1, "hunter2"), "{password}");
+        assert!(accepts_password(&with(password).unwrap().1, "hunter2"), "{password}");
     }
     for (password, expected) in [
         ("${file:@/allowed:c}", "no such key"),

@@ -9,7 +9,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::{Background, Program, eventually};
+use crate::{BackgroundProcess, Program, eventually};
 
 /// The timeout of one WebDriver command, so that a hung page fails its test.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -32,7 +32,7 @@ pub struct Browser {
     /// `HOST:PORT` of the driver.
     address: String,
     session: String,
-    _driver: Background,
+    _driver: BackgroundProcess,
     _profile: TempDir,
 }
 
@@ -41,8 +41,8 @@ impl Browser {
     pub fn open(url: &str) -> Self {
         assert!(Path::new(BROWSER).exists(), "{BROWSER} is missing; run `make tools-test`");
         let profile = tempfile::tempdir().unwrap();
-        let driver = Program::new("chromedriver").words("--port=0");
-        let mut driver = driver.variable("TMPDIR", profile.path().to_str().unwrap()).start();
+        let driver = Program::new("chromedriver").split_args("--port=0");
+        let mut driver = driver.env("TMPDIR", profile.path().to_str().unwrap()).start();
         let started = driver.wait_for("port", |line| line.contains("successfully on port"));
         let port = started.trim_end_matches('.').rsplit(' ').next().unwrap().to_owned();
         let address = format!("127.0.0.1:{port}");
@@ -53,15 +53,14 @@ impl Browser {
         }
         let options = json!({ "goog:chromeOptions": { "binary": BROWSER, "args": flags } });
         let wanted = json!({ "capabilities": { "alwaysMatch": options } });
-        let answer = webdriver(&address, "POST", "/session", &wanted);
-        let session = answer["sessionId"].as_str().expect("a session").to_owned();
+        let response = webdriver(&address, "POST", "/session", &wanted);
+        let session = response["sessionId"].as_str().expect("a session").to_owned();
         let browser = Self { address, session, _driver: driver, _profile: profile };
-        browser.go(url);
+        browser.navigate(url);
         browser
     }
 
-    /// Navigates to `url`.
-    pub fn go(&self, url: &str) {
+    pub fn navigate(&self, url: &str) {
         self.command("POST", "/url", &json!({ "url": url }));
     }
 
@@ -88,7 +87,7 @@ impl Browser {
     }
 
     /// A full-page PNG screenshot at this viewport width, in the light or dark theme.
-    pub fn picture(&self, width: u32, is_dark: bool) -> Vec<u8> {
+    pub fn screenshot(&self, width: u32, is_dark: bool) -> Vec<u8> {
         let scheme = json!({ "name": "prefers-color-scheme", "value": if is_dark { "dark" } else { "light" } });
         self.devtools("Emulation.setEmulatedMedia", json!({ "features": [scheme] }));
         let screen =
@@ -129,10 +128,10 @@ impl Drop for Browser {
 
 fn webdriver(address: &str, method: &str, path: &str, body: &Value) -> Value {
     let (status, text) = http(address, method, path, &[], &body.to_string());
-    let answer: Value =
+    let response: Value =
         serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"));
-    assert_eq!(status, 200, "{method} {path}: {}", answer["value"]["message"]);
-    answer["value"].clone()
+    assert_eq!(status, 200, "{method} {path}: {}", response["value"]["message"]);
+    response["value"].clone()
 }
 
 /// Sends an HTTP request and returns the status and body. `headers` may override `Host`.
@@ -158,13 +157,13 @@ pub fn http(
         "{head}Content-Type: application/json\r\nContent-Length: {length}\r\n\r\n{body}"
     )
     .unwrap();
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     // Read only up to `Content-Length`: the server may ignore `Connection: close`.
     let body_at = loop {
         let mut piece = [0; 16 << 10];
         let read = stream.read(&mut piece).unwrap();
-        answer.extend_from_slice(&piece[..read]);
-        let text = String::from_utf8_lossy(&answer);
+        response.extend_from_slice(&piece[..read]);
+        let text = String::from_utf8_lossy(&response);
         let end = text.find("\r\n\r\n").map(|at| at + 4);
         let length = text.lines().find_map(|line| {
             let (name, value) = line.split_once(':')?;
@@ -172,11 +171,11 @@ pub fn http(
                 .then(|| value.trim().parse::<usize>().ok())?
         });
         match (end, length) {
-            (Some(end), Some(length)) if answer.len() >= end + length => break end,
+            (Some(end), Some(length)) if response.len() >= end + length => break end,
             (Some(end), _) if read == 0 => break end,
             _ => assert!(read > 0, "{method} {path}: the answer was cut off"),
         }
     };
-    let status = String::from_utf8_lossy(&answer[9..12]).parse().unwrap();
-    (status, String::from_utf8_lossy(&answer[body_at..]).into_owned())
+    let status = String::from_utf8_lossy(&response[9..12]).parse().unwrap();
+    (status, String::from_utf8_lossy(&response[body_at..]).into_owned())
 }

@@ -36,7 +36,7 @@ pub const QUICK_JVM: &str = "-XX:+IgnoreUnrecognizedVMOptions -XX:+UnlockDiagnos
 
 /// Builds a `kcat` (librdkafka) command with these whitespace-separated arguments.
 pub fn kcat(words: &str) -> Program {
-    Program::new("kcat").words(words)
+    Program::new("kcat").split_args(words)
 }
 
 /// Builds the command for an Apache Kafka tool, given its script name. It runs from the jars in
@@ -46,7 +46,7 @@ pub fn kafka_tool(script: &str, words: &str) -> Program {
         .iter()
         .find(|(name, _)| *name == script)
         .unwrap_or_else(|| panic!("{script} is no tool of Apache Kafka"));
-    java(None).words(class).words(words)
+    java(None).split_args(class).split_args(words)
 }
 
 /// `java FILE`, for a program in one source file that uses Kafka's jars.
@@ -65,45 +65,46 @@ impl JavaClient {
     /// Compiles `CLASS.java` with the JRE's compiler module.
     pub fn compile(class: &'static str) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let compiler =
-            java(None).words("com.sun.tools.javac.Main -proc:none -d").argument(directory.path());
+        let compiler = java(None)
+            .split_args("com.sun.tools.javac.Main -proc:none -d")
+            .argument(directory.path());
         compiler.argument(format!("clients/java/{class}.java")).success();
         Self { class, directory }
     }
 
     /// Builds the `java` command that runs this class with the arguments in `words`.
     pub fn program(&self, words: &str) -> Program {
-        java(Some(self.directory.path())).words(self.class).words(words)
+        java(Some(self.directory.path())).split_args(self.class).split_args(words)
     }
 }
 
 /// A JVM with Kafka's jars, and optionally a directory, on its class path.
 fn java(directory: Option<&Path>) -> Program {
-    let libs = path_of("KAFKA_CLIENTS_LIBS", "kafka-4.3.0/libs");
+    let libs = path_from_env("KAFKA_CLIENTS_LIBS", "kafka-4.3.0/libs");
     assert!(libs.is_dir(), "no jars of Apache Kafka in {}; run `make tools-test`", libs.display());
     // Use the JVM class data archive that `make tools-test` builds, for a faster startup. It is
     // optional, so JVM logging is disabled below to avoid a warning if it is missing.
     let classes = libs.with_file_name("classes.jsa");
     Program::new("java")
         // A tool runs for about a second, too short for optimizing JIT compilation to pay off.
-        .words("-Xmx256m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xlog:disable -Xshare:auto")
-        .words(QUICK_JVM)
+        .split_args("-Xmx256m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xlog:disable -Xshare:auto")
+        .split_args(QUICK_JVM)
         .argument(format!("-XX:SharedArchiveFile={}", classes.display()))
-        .words("-cp")
+        .split_args("-cp")
         .argument(std::env::join_paths([&*libs.join("*")].into_iter().chain(directory)).unwrap())
 }
 
 /// Builds the command that runs a script, by its path in `tests`, with the interpreter that `JANUS_PYTHON`
 /// names.
 pub fn python(script: &str, words: &str) -> Program {
-    let python = path_of("JANUS_PYTHON", "python/bin/python");
+    let python = path_from_env("JANUS_PYTHON", "python/bin/python");
     assert!(python.is_file(), "no Python in {}; run `make tools-test`", python.display());
     // -u disables output buffering; -B keeps bytecode files out of the repository.
-    Program::new(python).words("-u -B").argument(script).words(words)
+    Program::new(python).split_args("-u -B").argument(script).split_args(words)
 }
 
 /// The path in an environment variable, or else the location that `make tools-test` installs to.
-fn path_of(variable: &str, default: &str) -> PathBuf {
+fn path_from_env(variable: &str, default: &str) -> PathBuf {
     match std::env::var_os(variable) {
         Some(path) => path.into(),
         None => {

@@ -70,7 +70,7 @@ pub struct Cluster {
 ///
 /// `settings` are `key=value` for every server that knows the key, or flags of `janus up`.
 pub fn with_cluster(settings: &[&str], test: impl Fn(&Cluster)) {
-    for mode in Mode::ALL.into_iter().filter(is_wanted) {
+    for mode in Mode::ALL.into_iter().filter(is_mode_enabled) {
         with_cluster_in(mode, settings, &test);
     }
 }
@@ -78,32 +78,32 @@ pub fn with_cluster(settings: &[&str], test: impl Fn(&Cluster)) {
 /// Like [`with_cluster`], for slow tests that inject no faults and do not depend on the metadata
 /// mode. Runs only in raft mode, except under `make soak`.
 pub fn with_any_cluster(settings: &[&str], test: impl Fn(&Cluster)) {
-    for mode in Mode::ALL.into_iter().filter(is_wanted).take(crate::sized(1, 2)) {
+    for mode in Mode::ALL.into_iter().filter(is_mode_enabled).take(crate::quick_or_soak(1, 2)) {
         with_cluster_in(mode, settings, &test);
     }
 }
 
 /// Like [`with_cluster`], in one mode.
 pub fn with_cluster_in(mode: Mode, settings: &[&str], test: impl FnOnce(&Cluster)) {
-    judge(Instant::now(), Cluster::start(mode, settings), test);
+    run_and_check_logs(Instant::now(), Cluster::start(mode, settings), test);
 }
 
 /// Like [`with_cluster`], but the cluster is created and started by the programs in `release`.
-pub fn with_cluster_of(release: &Path, settings: &[&str], test: impl Fn(&Cluster)) {
-    for mode in Mode::ALL.into_iter().filter(is_wanted) {
-        judge(Instant::now(), Cluster::start_release(release, mode, settings), &test);
+pub fn with_cluster_of_release(release: &Path, settings: &[&str], test: impl Fn(&Cluster)) {
+    for mode in Mode::ALL.into_iter().filter(is_mode_enabled) {
+        run_and_check_logs(Instant::now(), Cluster::start_release(release, mode, settings), &test);
     }
 }
 
 /// Runs a test in every mode on a cluster started from the data of an earlier version, in
 /// `tests/fixtures`. That data was captured after killing all servers at once.
 pub fn with_old_cluster(version: &str, test: impl Fn(&Cluster)) {
-    for mode in Mode::ALL.into_iter().filter(is_wanted) {
-        judge(Instant::now(), Cluster::unpack(mode, version), &test);
+    for mode in Mode::ALL.into_iter().filter(is_mode_enabled) {
+        run_and_check_logs(Instant::now(), Cluster::start_from_fixture(mode, version), &test);
     }
 }
 
-fn judge(begin: Instant, cluster: Cluster, test: impl FnOnce(&Cluster)) {
+fn run_and_check_logs(begin: Instant, cluster: Cluster, test: impl FnOnce(&Cluster)) {
     let mode = cluster.mode;
     let outcome = catch_unwind(AssertUnwindSafe(move || {
         test(&cluster);
@@ -126,7 +126,7 @@ pub(crate) fn test_name() -> String {
 }
 
 /// Whether to run tests in `mode`. `JANUS_TEST_MODE` restricts them to one mode, for debugging.
-pub(crate) fn is_wanted(mode: &Mode) -> bool {
+pub(crate) fn is_mode_enabled(mode: &Mode) -> bool {
     std::env::var("JANUS_TEST_MODE").is_ok_and(|wanted| wanted == mode.to_string())
         || std::env::var_os("JANUS_TEST_MODE").is_none()
 }
@@ -163,19 +163,19 @@ impl Cluster {
             if it.starts_with("--") { format!(" {it}") } else { format!(" --set {it}") }
         };
         let settings: String = settings.map(flag).collect();
-        Self::in_folder(mode)
+        Self::in_temp_dir(mode)
             .up(release, &format!("--port {} --mode {mode} {ensemble}{settings}", next_port()))
     }
 
     /// Starts an earlier version's cluster from `tests/fixtures`. The fixture has its own ports,
     /// and `@DATA@` is the placeholder for its directory.
-    fn unpack(mode: Mode, version: &str) -> Self {
-        let cluster = Self::in_folder(mode);
-        let data = cluster.data();
+    fn start_from_fixture(mode: Mode, version: &str) -> Self {
+        let cluster = Self::in_temp_dir(mode);
+        let data = cluster.data_dir();
         std::fs::create_dir(&data).unwrap();
         let archive = format!("fixtures/{version}-{mode}.tar.gz");
         Program::new("tar")
-            .words("--extract --gzip --file")
+            .split_args("--extract --gzip --file")
             .argument(archive)
             .argument("--directory")
             .argument(&data)
@@ -203,13 +203,13 @@ impl Cluster {
         cluster.up(&binaries(), "")
     }
 
-    fn in_folder(mode: Mode) -> Self {
+    fn in_temp_dir(mode: Mode) -> Self {
         let folder = tempfile::tempdir().unwrap();
         Self { mode, bootstrap: String::new(), folder, expected_errors: RefCell::default() }
     }
 
     fn up(mut self, release: &Path, words: &str) -> Self {
-        let up = self.janus_of(release, &format!("up --detach -o json {words}")).success();
+        let up = self.janus_of_release(release, &format!("up --detach -o json {words}")).success();
         let up: Value = serde_json::from_str(&up).unwrap();
         self.bootstrap = up["bootstrap"].as_str().unwrap().to_owned();
         self
@@ -220,33 +220,31 @@ impl Cluster {
         self.expected_errors.borrow_mut().push(text);
     }
 
-    /// A scratch directory for the test.
-    pub fn folder(&self) -> &Path {
+    pub fn scratch_dir(&self) -> &Path {
         self.folder.path()
     }
 
-    /// The cluster's data directory.
-    pub fn data(&self) -> PathBuf {
-        self.folder().join("data")
+    pub fn data_dir(&self) -> PathBuf {
+        self.scratch_dir().join("data")
     }
 
     pub fn log_dir(&self, broker: i64) -> PathBuf {
-        self.data().join(format!("broker-{broker}")).join("data")
+        self.data_dir().join(format!("broker-{broker}")).join("data")
     }
 
     /// Builds a `janus` command for this cluster: `janus --data DIR WORDS`.
     pub fn janus(&self, words: &str) -> Program {
-        self.janus_of(&binaries(), words)
+        self.janus_of_release(&binaries(), words)
     }
 
     /// Like [`Self::janus`], with the binary in `release`, which starts that release's servers.
-    pub fn janus_of(&self, release: &Path, words: &str) -> Program {
-        janus_of(release, "--data").argument(self.data()).words(words)
+    pub fn janus_of_release(&self, release: &Path, words: &str) -> Program {
+        janus_of_release(release, "--data").argument(self.data_dir()).split_args(words)
     }
 
     /// Runs `janus WORDS -o json`, which must succeed, and parses its output.
     pub fn json(&self, words: &str) -> Value {
-        let text = self.janus(words).words("-o json").success();
+        let text = self.janus(words).split_args("-o json").success();
         serde_json::from_str(&text).unwrap_or_else(|error| panic!("janus {words}: {error}: {text}"))
     }
 
@@ -338,13 +336,13 @@ impl Cluster {
 
     /// Builds the `janus-broker` command that `janus start` would run for this broker.
     pub fn broker_process(&self, broker: i64) -> Program {
-        let properties = self.data().join(format!("broker-{broker}")).join("server.properties");
+        let properties = self.data_dir().join(format!("broker-{broker}")).join("server.properties");
         Program::new(binaries().join("janus-broker")).argument(properties)
     }
 
     /// The name and log of each server.
     pub fn logs(&self) -> Vec<(String, String)> {
-        let Ok(folders) = std::fs::read_dir(self.data()) else { return Vec::new() };
+        let Ok(folders) = std::fs::read_dir(self.data_dir()) else { return Vec::new() };
         let mut logs: Vec<(String, String)> = folders
             .filter_map(|folder| {
                 let folder = folder.ok()?;
@@ -367,7 +365,7 @@ impl Drop for Cluster {
         let keep = std::thread::panicking() && std::env::var_os("JANUS_TEST_KEEP").is_some();
         if keep {
             self.folder.disable_cleanup(true);
-            eprintln!("what is left of it: {}", self.folder().display());
+            eprintln!("what is left of it: {}", self.scratch_dir().display());
         }
         if !keep {
             // Kill the servers instead of stopping them: their logs have been checked, and a
@@ -397,15 +395,15 @@ pub fn demo_binaries() -> PathBuf {
 
 /// `janus WORDS`, isolated from the caller's environment.
 pub fn janus(words: &str) -> Program {
-    janus_of(&binaries(), words)
+    janus_of_release(&binaries(), words)
 }
 
-fn janus_of(release: &Path, words: &str) -> Program {
+fn janus_of_release(release: &Path, words: &str) -> Program {
     let mut program =
-        Program::new(release.join("janus")).variable("JANUS_BIN_DIR", release.to_str().unwrap());
+        Program::new(release.join("janus")).env("JANUS_BIN_DIR", release.to_str().unwrap());
     for variable in ["JANUS_DATA", "JANUS_BOOTSTRAP", "RUST_LOG"] {
-        program = program.variable(variable, "");
+        program = program.env(variable, "");
     }
     // The ZooKeeper servers that `janus` starts inherit these JVM options.
-    program.variable("JAVA_TOOL_OPTIONS", QUICK_JVM).words(words)
+    program.env("JAVA_TOOL_OPTIONS", QUICK_JVM).split_args(words)
 }

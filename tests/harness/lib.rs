@@ -27,12 +27,12 @@ pub use browser::{Browser, http};
 pub use clients::{JavaClient, QUICK_JVM, java_source, kafka_tool, kcat, python};
 pub use cluster::{
     Cluster, FULL_ENSEMBLE, Mode, SHORT_TIMEOUTS, binaries, demo_binaries, janus, with_any_cluster,
-    with_cluster, with_cluster_in, with_cluster_of, with_old_cluster,
+    with_cluster, with_cluster_in, with_cluster_of_release, with_old_cluster,
 };
 pub use machines::{
     FOURTH_MACHINE, Machines, host, with_bare_machines, with_machines, with_secured_machines,
     with_secured_machines_in,
 };
-pub use program::{Background, Finished, Program, eventually, report, sized};
+pub use program::{BackgroundProcess, ProcessOutput, Program, eventually, quick_or_soak, report};
 pub use shared::Case;
-pub use znodes::{Difference, Ensemble, Known, Tree, Znode, differences};
+pub use znodes::{Difference, Ensemble, KnownDifference, Tree, Znode, differences};

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_and_panics_are_told_from_everything_else() {
+    fn only_error_and_panic_lines_count_as_errors() {
         assert!(is_error("[2026-11-24 07:01:02,961] ERROR disk full (janus_broker::run)"));
         assert!(is_error("thread 'main' (71) panicked at broker/src/main.rs:1:1:"));
         assert!(!is_error("[2026-11-24 07:01:02,961] INFO no ERROR here (janus_broker::run)"));

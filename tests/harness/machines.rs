@@ -28,7 +28,7 @@ use client::Bootstrap;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::cluster::{Mode, binaries, is_wanted, janus, test_name};
+use crate::cluster::{Mode, binaries, is_mode_enabled, janus, test_name};
 use crate::{Program, eventually, logs, report};
 
 /// The environment variable that passes the test's directory to the process inside the namespaces.
@@ -55,7 +55,7 @@ const NETWORK: &str = "192.0.2";
 /// Where a machine's deployment files are copied to.
 const COPIED: &str = "/srv/janus";
 
-/// A fake `systemctl` that records its arguments for [`Machines::administer`], because the machines
+/// A fake `systemctl` that records its arguments for [`Machines::run_admin_script`], because the machines
 /// have no systemd.
 const SYSTEMCTL: &str = "#!/bin/sh\necho \"$*\" >>/srv/systemctl\n";
 
@@ -101,7 +101,7 @@ enum Setup {
 fn run_in_modes(modes: &[Mode], setup: Setup, test: impl FnOnce(&Machines)) {
     let name = test_name();
     if let Some(folder) = std::env::var_os(INSIDE) {
-        let mode = Mode::ALL.into_iter().find(is_wanted).expect("one mode is wanted");
+        let mode = Mode::ALL.into_iter().find(is_mode_enabled).expect("one mode is wanted");
         let begin = Instant::now();
         let machines = Machines::start(mode, setup, PathBuf::from(folder));
         test(&machines);
@@ -114,12 +114,12 @@ fn run_in_modes(modes: &[Mode], setup: Setup, test: impl FnOnce(&Machines)) {
         "{name} makes network namespaces, bridges and mounts: run it as root, on a kernel with \
          overlayfs, where iproute2 and util-linux are installed"
     );
-    modes.iter().copied().filter(is_wanted).for_each(|mode| run_inside(&name, mode));
+    modes.iter().copied().filter(is_mode_enabled).for_each(|mode| rerun_in_namespaces(&name, mode));
 }
 
 /// Reruns the test in new namespaces. That process is killed when this thread exits, which also
 /// removes its servers, networks and mounts.
-fn run_inside(name: &str, mode: Mode) {
+fn rerun_in_namespaces(name: &str, mode: Mode) {
     let mut folder = tempfile::tempdir().unwrap();
     let status = Command::new("setpriv")
         .args(["--pdeathsig", "KILL", "unshare", "--mount", "--net", "--pid", "--mount-proc"])
@@ -170,10 +170,10 @@ impl Machines {
         };
         machines.create_network();
         if setup == Setup::Bare {
-            MACHINES.into_iter().for_each(|number| machines.build(number));
+            MACHINES.into_iter().for_each(|number| machines.create_machine(number));
             return machines;
         }
-        machines.generate(MACHINES.len());
+        machines.generate_deployment(MACHINES.len());
         if secure {
             machines.bootstrap.credentials =
                 client::Credentials::read(&machines.deployment().join("client.properties"))
@@ -184,7 +184,7 @@ impl Machines {
     }
 
     /// `janus deploy init` for the first `count` machines.
-    pub fn generate(&self, count: usize) {
+    pub fn generate_deployment(&self, count: usize) {
         let hosts = (1..=count).map(host).collect::<Vec<_>>().join(",");
         let secure = if self.secure { "--secure" } else { "" };
         let init =
@@ -199,7 +199,7 @@ impl Machines {
 
     /// Creates a machine, copies its files, and starts it as in `docs/operations/deployment.md`.
     pub fn add(&self, number: usize) {
-        self.build(number);
+        self.create_machine(number);
         self.install(number);
     }
 
@@ -214,8 +214,8 @@ impl Machines {
 
     fn install(&self, number: usize) {
         self.copy_files(number);
-        self.follow(number, "sysctl");
-        self.follow(number, "start");
+        self.run_guide_commands(number, "sysctl");
+        self.run_guide_commands(number, "start");
     }
 
     /// Copies a machine's generated deployment files to it, replacing the earlier ones.
@@ -226,7 +226,7 @@ impl Machines {
     }
 
     /// Runs a script on a machine, and then carries out its `systemctl` commands.
-    pub fn administer(&self, number: usize, script: &str) {
+    pub fn run_admin_script(&self, number: usize, script: &str) {
         let requests = self.root(number).join("srv/systemctl");
         fs::write(&requests, "").unwrap();
         self.shell(number, script).success();
@@ -271,7 +271,7 @@ impl Machines {
         let file = request("{id}").display().to_string();
         let command = format!("touch {file}; while [ -e {file} ]; do sleep 0.05; done");
         let roll = self.janus("roll -o json --restart-command").argument(command);
-        let roll = std::thread::spawn(|| roll.limit(Duration::from_secs(300)).success());
+        let roll = std::thread::spawn(|| roll.timeout(Duration::from_secs(300)).success());
         loop {
             let ids = (1..=FOURTH_MACHINE).flat_map(|number| [number, 100 + number]);
             let next = eventually("the roll restarts a server or ends", || {
@@ -310,7 +310,7 @@ impl Machines {
 
     /// Creates a machine's network namespace and an overlay of the host's file system, and installs
     /// the binaries.
-    fn build(&self, number: usize) {
+    fn create_machine(&self, number: usize) {
         let netns = netns(number);
         run(&format!("ip netns add {netns}"));
         run(&format!("ip link add port-{number} type veth peer name eth0 netns {netns}"));
@@ -349,29 +349,29 @@ impl Machines {
     }
 
     /// Runs the commands below `<!-- test: NAME -->` in the deployment guide.
-    pub fn follow(&self, number: usize, name: &str) {
+    pub fn run_guide_commands(&self, number: usize, name: &str) {
         let path = repository().join("docs/operations/deployment.md");
         let text = fs::read_to_string(&path).unwrap();
         let marked = text.split_once(&format!("<!-- test: {name} -->\n```sh\n"));
         let block = marked.and_then(|(_, rest)| rest.split_once("\n```"));
         let (commands, _) =
             block.unwrap_or_else(|| panic!("{} has no commands for {name}", path.display()));
-        self.administer(number, commands);
+        self.run_admin_script(number, commands);
     }
 
     /// Runs a script on a machine, in its directory of the deployment.
     pub fn shell(&self, number: usize, script: &str) -> Program {
         let enter = format!("cd {COPIED}\n{script}");
         let mut program = Program::new("ip")
-            .words(&format!("netns exec {} chroot", netns(number)))
+            .split_args(&format!("netns exec {} chroot", netns(number)))
             .argument(self.root(number))
-            .words("sh -euxc")
+            .split_args("sh -euxc")
             .argument(enter)
-            .variable("PATH", "/usr/local/bin:/usr/sbin:/usr/bin")
-            .variable("JANUS_BOOTSTRAP", &self.bootstrap)
-            .variable("JANUS_SECRET_FILE", "/etc/janus/secret");
+            .env("PATH", "/usr/local/bin:/usr/sbin:/usr/bin")
+            .env("JANUS_BOOTSTRAP", &self.bootstrap)
+            .env("JANUS_SECRET_FILE", "/etc/janus/secret");
         for variable in ["RUST_LOG", "JANUS_DATA"] {
-            program = program.variable(variable, "");
+            program = program.env(variable, "");
         }
         program
     }
@@ -444,7 +444,7 @@ impl Machines {
     }
 
     /// Partitions a machine from the network.
-    pub fn cut_off(&self, number: usize) {
+    pub fn disconnect(&self, number: usize) {
         run(&format!("ip link set port-{number} down"));
     }
 
@@ -459,10 +459,10 @@ impl Machines {
             .argument(self.deployment().join("secret"));
         if self.secure {
             program = program
-                .words("--command-config")
+                .split_args("--command-config")
                 .argument(self.deployment().join("client.properties"));
         }
-        program.words(words)
+        program.split_args(words)
     }
 
     /// The output of `janus status -o json`, if there is any.
@@ -472,7 +472,7 @@ impl Machines {
     }
 
     /// The machine whose ZooKeeper server leads.
-    pub fn leader_of_the_ensemble(&self) -> usize {
+    pub fn zookeeper_leader(&self) -> usize {
         let leads = |number: &usize| describe_zookeeper(*number).contains("Mode: leader");
         eventually("a server of the ensemble leads", || MACHINES.into_iter().find(leads))
     }
@@ -501,8 +501,7 @@ impl Machines {
         })
     }
 
-    /// A scratch directory for the test.
-    pub fn folder(&self) -> &Path {
+    pub fn scratch_dir(&self) -> &Path {
         &self.folder
     }
 
@@ -559,7 +558,7 @@ fn address(number: usize) -> String {
 
 fn run(line: &str) {
     let (program, words) = line.split_once(' ').expect("a program and its arguments");
-    Program::new(program).words(words).success();
+    Program::new(program).split_args(words).success();
 }
 
 /// A ZooKeeper server's response to `srvr`. Empty while it is down.

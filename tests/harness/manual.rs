@@ -141,7 +141,7 @@ impl Example {
         let script = format!("{TERMINAL}{}", self.commands);
         let mut reported = String::new();
         eventually(&format!("`{}` prints:\n{shown}", self.commands.trim()), || {
-            let finished = shell().words("-c").argument(&script).run();
+            let finished = shell().split_args("-c").argument(&script).run();
             let missing = missing_lines(shown, &finished.stdout);
             if missing.is_empty() && finished.status.success() != self.fails() {
                 return Some(finished.stdout);

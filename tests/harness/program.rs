@@ -32,7 +32,7 @@ pub struct Program {
 
 /// The exit status and output of a process.
 #[derive(Debug)]
-pub struct Finished {
+pub struct ProcessOutput {
     /// The command line.
     pub line: String,
     pub status: ExitStatus,
@@ -43,7 +43,7 @@ pub struct Finished {
 
 /// A background process. It is killed on drop.
 #[derive(Debug)]
-pub struct Background {
+pub struct BackgroundProcess {
     line: String,
     child: Child,
     stdin: Option<ChildStdin>,
@@ -64,7 +64,7 @@ impl Program {
     }
 
     /// Adds whitespace-separated arguments.
-    pub fn words(mut self, line: &str) -> Self {
+    pub fn split_args(mut self, line: &str) -> Self {
         self.command.args(line.split_whitespace());
         self
     }
@@ -76,7 +76,7 @@ impl Program {
     }
 
     /// Sets or, with an empty value, removes a variable of the environment.
-    pub fn variable(mut self, name: &str, value: &str) -> Self {
+    pub fn env(mut self, name: &str, value: &str) -> Self {
         match value {
             "" => self.command.env_remove(name),
             value => self.command.env(name, value),
@@ -102,14 +102,13 @@ impl Program {
         self
     }
 
-    /// Sets the timeout.
-    pub fn limit(mut self, limit: Duration) -> Self {
+    pub fn timeout(mut self, limit: Duration) -> Self {
         self.limit = limit;
         self
     }
 
     /// The command line, for messages.
-    fn line(&self) -> String {
+    fn command_line(&self) -> String {
         let words = std::iter::once(self.command.get_program()).chain(self.command.get_args());
         words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ")
     }
@@ -125,9 +124,9 @@ impl Program {
     }
 
     /// Runs the program to completion, with any exit status. Panics on a timeout.
-    pub fn run(mut self) -> Finished {
+    pub fn run(mut self) -> ProcessOutput {
         self.open_files();
-        let line = self.line();
+        let line = self.command_line();
         let limit = self.limit;
         let mut command = tokio::process::Command::from(self.command);
         command.kill_on_drop(true);
@@ -149,7 +148,7 @@ impl Program {
         });
         let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
         let (stdout, stderr) = (text(output.stdout), text(output.stderr));
-        Finished { line, status: output.status, stdout, stderr }
+        ProcessOutput { line, status: output.status, stdout, stderr }
     }
 
     /// Runs the program, asserts that it succeeds, and returns its stdout.
@@ -158,9 +157,9 @@ impl Program {
     }
 
     /// Starts the program in the background, and streams the lines of its stdout and stderr.
-    pub fn start(mut self) -> Background {
+    pub fn start(mut self) -> BackgroundProcess {
         self.open_files();
-        let line = self.line();
+        let line = self.command_line();
         let mut child = self.command.spawn().unwrap_or_else(|error| panic!("run {line}: {error}"));
         let mut stdin = child.stdin.take();
         if !self.input.is_empty()
@@ -182,11 +181,11 @@ impl Program {
                 }
             });
         }
-        Background { line, child, stdin, lines, seen: Vec::new() }
+        BackgroundProcess { line, child, stdin, lines, seen: Vec::new() }
     }
 }
 
-impl Finished {
+impl ProcessOutput {
     /// Asserts exit status 0.
     pub fn success(self) -> Self {
         assert!(self.status.success(), "{self}");
@@ -200,13 +199,13 @@ impl Finished {
     }
 }
 
-impl std::fmt::Display for Finished {
+impl std::fmt::Display for ProcessOutput {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}\n{}\n{}{}", self.line, self.status, self.stdout, self.stderr)
     }
 }
 
-impl Background {
+impl BackgroundProcess {
     /// Waits for the next line that satisfies `wanted`, and returns it.
     pub fn wait_for(&mut self, what: &str, wanted: impl Fn(&str) -> bool) -> String {
         let deadline = Instant::now() + LIMIT_DEFAULT;
@@ -219,7 +218,7 @@ impl Background {
                     }
                 }
                 Err(error) => {
-                    panic!("{}: no {what} ({error}); it said:\n{}", self.line, self.said())
+                    panic!("{}: no {what} ({error}); it said:\n{}", self.line, self.output_so_far())
                 }
             }
         }
@@ -232,7 +231,7 @@ impl Background {
     }
 
     /// The output lines consumed so far.
-    pub fn said(&self) -> String {
+    pub fn output_so_far(&self) -> String {
         self.seen.join("\n")
     }
 
@@ -269,7 +268,7 @@ impl Background {
                 Ok(line) => self.seen.push(line),
                 Err(RecvTimeoutError::Disconnected) => break,
                 Err(RecvTimeoutError::Timeout) => {
-                    panic!("{}: does not end; it said:\n{}", self.line, self.said())
+                    panic!("{}: does not end; it said:\n{}", self.line, self.output_so_far())
                 }
             }
         }
@@ -277,7 +276,7 @@ impl Background {
     }
 }
 
-impl Drop for Background {
+impl Drop for BackgroundProcess {
     fn drop(&mut self) {
         // Ignore errors: the process may have exited already.
         let _ = self.child.kill();
@@ -301,7 +300,7 @@ pub fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
 
 /// Selects a test's size or repetition count: returns `soak` in a long soak run (`make soak`), and
 /// `quick` otherwise.
-pub fn sized(quick: usize, soak: usize) -> usize {
+pub fn quick_or_soak(quick: usize, soak: usize) -> usize {
     if std::env::var_os("JANUS_SOAK").is_some() { soak } else { quick }
 }
 

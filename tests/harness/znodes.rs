@@ -52,7 +52,7 @@ type JsonPath = (String, Vec<String>);
 const ELEMENTS: &str = "[]";
 
 /// The JSON types found at each znode path and field of a ZooKeeper tree.
-type Shape = BTreeMap<JsonPath, BTreeSet<String>>;
+type TreeSchema = BTreeMap<JsonPath, BTreeSet<String>>;
 
 impl Ensemble {
     /// Connects to `HOST:PORT,...[/CHROOT]`.
@@ -100,27 +100,27 @@ impl Tree {
     }
 
     /// The path and JSON contents of every partition state znode.
-    pub fn states(&self) -> impl Iterator<Item = (&str, Value)> {
+    pub fn partition_states(&self) -> impl Iterator<Item = (&str, Value)> {
         let states = self.0.iter().filter(|(path, _)| path.ends_with("/state"));
         states.map(|(path, znode)| (path.as_str(), serde_json::from_slice(&znode.data).unwrap()))
     }
 
-    fn shape(&self) -> Shape {
-        let mut shape = Shape::new();
+    fn schema(&self) -> TreeSchema {
+        let mut shape = TreeSchema::new();
         for (path, Znode { data, ephemeral }) in &self.0 {
             let path = without_sequence(path);
             let life = if *ephemeral { "ephemeral" } else { "persistent" };
             let value = serde_json::from_slice(data);
             let kind = match &value {
                 _ if data.is_empty() => "nothing",
-                Ok(value) => kind_of(value),
+                Ok(value) => json_type_of(value),
                 Err(_) => "text",
             };
             let what = format!("{life}, {kind}");
             let place = (path, Vec::new());
             shape.entry(place.clone()).or_default().insert(what);
             if let Ok(value) = &value {
-                add_members(&place, value, &mut shape);
+                add_json_types(&place, value, &mut shape);
             }
         }
         shape
@@ -128,7 +128,7 @@ impl Tree {
 }
 
 /// Adds the types of all values nested in a JSON value.
-fn add_members((path, names): &JsonPath, value: &Value, shape: &mut Shape) {
+fn add_json_types((path, names): &JsonPath, value: &Value, shape: &mut TreeSchema) {
     let inner: Vec<(&str, &Value)> = match value {
         Value::Object(object) => object.iter().map(|(name, it)| (name.as_str(), it)).collect(),
         Value::Array(array) => array.iter().map(|it| (ELEMENTS, it)).collect(),
@@ -138,12 +138,12 @@ fn add_members((path, names): &JsonPath, value: &Value, shape: &mut Shape) {
         let mut names = names.clone();
         names.push(name.to_owned());
         let place = (path.clone(), names);
-        shape.entry(place.clone()).or_default().insert(kind_of(value).to_owned());
-        add_members(&place, value, shape);
+        shape.entry(place.clone()).or_default().insert(json_type_of(value).to_owned());
+        add_json_types(&place, value, shape);
     }
 }
 
-fn kind_of(value: &Value) -> &'static str {
+fn json_type_of(value: &Value) -> &'static str {
     match value {
         Value::Null => "null",
         Value::Bool(_) => "boolean",
@@ -169,10 +169,10 @@ fn without_sequence(path: &str) -> String {
 /// Compares the shapes of two named trees. A subtree that only one has is reported once, at its
 /// root. An empty array matches elements of any type.
 pub fn differences((left, a): (&str, &Tree), (right, b): (&str, &Tree)) -> BTreeSet<Difference> {
-    let (a, b) = (a.shape(), b.shape());
-    let only = |name: &str, has: &Shape, lacks: &Shape| -> Vec<Difference> {
+    let (a, b) = (a.schema(), b.schema());
+    let only = |name: &str, has: &TreeSchema, lacks: &TreeSchema| -> Vec<Difference> {
         let missing = has.keys().filter(|place| !lacks.contains_key(*place));
-        let tops = missing.filter(|place| is_expected(place, lacks));
+        let tops = missing.filter(|place| should_report_missing(place, lacks));
         tops.map(|place| difference(place, format!("only in {name}"))).collect()
     };
     let mut found: BTreeSet<Difference> = only(left, &a, &b).into_iter().collect();
@@ -189,7 +189,7 @@ pub fn differences((left, a): (&str, &Tree), (right, b): (&str, &Tree)) -> BTree
 
 /// Whether to report this znode or JSON field as missing from `shape`. It is reported only if
 /// `shape` has its parent, and array elements are never reported.
-fn is_expected((path, names): &JsonPath, shape: &Shape) -> bool {
+fn should_report_missing((path, names): &JsonPath, shape: &TreeSchema) -> bool {
     match (names.split_last(), path.rsplit_once('/')) {
         (Some((name, above)), _) => {
             name != ELEMENTS && shape.contains_key(&(path.clone(), above.to_vec()))
@@ -218,7 +218,7 @@ impl fmt::Display for Difference {
 /// A line of a list of differences: `PATH MEMBER | WHAT | REASON`. A `*` in the path stands for any
 /// name.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Known {
+pub struct KnownDifference {
     pattern: String,
     member: String,
     what: String,
@@ -226,9 +226,9 @@ pub struct Known {
     pub line: String,
 }
 
-impl Known {
+impl KnownDifference {
     /// Parses a list, skipping empty lines and `#` comments.
-    pub fn list(text: &str) -> Vec<Self> {
+    pub fn parse_list(text: &str) -> Vec<Self> {
         let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
         lines.map(Self::parse).collect()
     }
@@ -267,16 +267,16 @@ mod tests {
         Tree(znodes.iter().map(znode).collect())
     }
 
-    fn found(a: &[(&str, &str)], b: &[(&str, &str)]) -> Vec<String> {
+    fn difference_lines(a: &[(&str, &str)], b: &[(&str, &str)]) -> Vec<String> {
         let (a, b) = (tree(a), tree(b));
         differences(("A", &a), ("B", &b)).iter().map(ToString::to_string).collect()
     }
 
     #[test]
-    fn values_do_not_matter_and_kinds_do() {
+    fn json_types_are_compared_but_values_are_not() {
         let a = [("/a", r#"{"x":1,"y":["a"],"z":{"1.2":[[0]]}}"#), ("/n", "7"), ("/t", "text")];
         let b = [("/a", r#"{"x":2,"y":["b","c"],"z":{"1.2":[[9]]}}"#), ("/n", "8"), ("/t", "word")];
-        assert_eq!(found(&a, &b), [""; 0]);
+        assert_eq!(difference_lines(&a, &b), [""; 0]);
         let b = [("/a", r#"{"x":"2","y":[3],"z":{"1.3":[]}}"#), ("/n", ""), ("/t", "!word")];
         let expected = [
             "/a .x | A: number; B: string",
@@ -286,26 +286,26 @@ mod tests {
             "/n | A: persistent, number; B: persistent, nothing",
             "/t | A: persistent, text; B: ephemeral, text",
         ];
-        assert_eq!(found(&a, &b), expected);
+        assert_eq!(difference_lines(&a, &b), expected);
     }
 
     #[test]
-    fn what_is_missing_is_reported_at_its_top() {
+    fn a_missing_subtree_is_reported_at_its_root() {
         let a = [("/a", ""), ("/a/b", "{}"), ("/a/b/c", r#"{"x":{"y":1}}"#), ("/d", r#"{"e":[]}"#)];
         let b = [("/a", ""), ("/d", r#"{"e":[1],"x":{"y":1}}"#)];
-        assert_eq!(found(&a, &b), ["/a/b | only in A", "/d .x | only in B"]);
+        assert_eq!(difference_lines(&a, &b), ["/a/b | only in A", "/d .x | only in B"]);
     }
 
     #[test]
-    fn sequential_znodes_are_one_kind_of_thing() {
+    fn sequential_znodes_count_as_one() {
         let a = [("/c", ""), ("/c/n_0000000000", r#"{"x":1}"#), ("/c/n_0000000001", r#"{"x":2}"#)];
-        assert_eq!(found(&a, &[("/c", ""), ("/c/n_0000000009", r#"{"x":1}"#)]), [""; 0]);
-        assert_eq!(found(&a, &[("/c", "")]), ["/c/n_<sequence> | only in A"]);
+        assert_eq!(difference_lines(&a, &[("/c", ""), ("/c/n_0000000009", r#"{"x":1}"#)]), [""; 0]);
+        assert_eq!(difference_lines(&a, &[("/c", "")]), ["/c/n_<sequence> | only in A"]);
     }
 
     #[test]
-    fn a_line_covers_the_differences_that_it_describes() {
-        let known = Known::list("# why\n\n/a/*/b .x.y | only in A | a reason\n");
+    fn a_known_difference_matches_only_what_it_describes() {
+        let known = KnownDifference::parse_list("# why\n\n/a/*/b .x.y | only in A | a reason\n");
         let [known] = known.as_slice() else { panic!("{known:?}") };
         let difference = |path: &str, member: &str| Difference {
             path: path.into(),

@@ -1,4 +1,4 @@
-//! A broker binary that enables the mutant (deliberate bug) named in the environment.
+//! A broker binary that enables the mutant named in the environment.
 
 #[path = "../../broker/src/main.rs"]
 mod server;

@@ -1,4 +1,4 @@
-//! A controller binary that enables the mutant (deliberate bug) named in the environment.
+//! A controller binary that enables the mutant named in the environment.
 
 #[path = "../../controller/src/main.rs"]
 mod server;

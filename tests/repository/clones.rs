@@ -15,7 +15,7 @@ lib = { name = "preloaded", crate-type = ["cdylib"] }
 fn create_clone(clone: &Path, text: &str) {
     fs::create_dir_all(clone.join("src")).unwrap();
     let copy = Program::new("env").argument("--chdir").argument(root());
-    copy.words("cp -r --parents Makefile .cargo deploy/setup/clone").argument(clone).success();
+    copy.split_args("cp -r --parents Makefile .cargo deploy/setup/clone").argument(clone).success();
     fs::write(clone.join("Cargo.toml"), MANIFEST).unwrap();
     fs::write(clone.join("src/main.rs"), format!("fn main() {{ print!({text:?}) }}")).unwrap();
     let library = format!("#[unsafe(no_mangle)] pub static TEXT: &str = {text:?};");
@@ -24,13 +24,13 @@ fn create_clone(clone: &Path, text: &str) {
 
 fn assert_builds(clone: &Path, text: &str) {
     Program::new("make")
-        .words("probe --eval")
+        .split_args("probe --eval")
         .argument("probe: own-build; cargo build --offline")
         .argument("--directory")
         .argument(clone)
-        .variable("CARGO_BUILD_BUILD_DIR", clone.with_file_name("shared").to_str().unwrap())
-        .variable("CARGO_TARGET_DIR", "")
-        .variable("MAKEFLAGS", "")
+        .env("CARGO_BUILD_BUILD_DIR", clone.with_file_name("shared").to_str().unwrap())
+        .env("CARGO_TARGET_DIR", "")
+        .env("MAKEFLAGS", "")
         .success();
     assert_eq!(Program::new(clone.join("target/debug/probe")).success(), text);
     let library = fs::read(clone.join("target/debug/libpreloaded.so")).unwrap();

@@ -298,7 +298,7 @@ fn pure_cores_know_no_clock_no_socket_and_no_chance() {
 }
 
 /// The broker must delete or truncate log files only through `disk.rs`, which requires a reason (a
-/// `Removal`) if a file contains records.
+/// `RemovalToken`) if a file contains records.
 #[test]
 fn records_are_removed_only_with_a_reason() {
     let destructive = [

@@ -34,7 +34,7 @@ impl<R, C> Default for Effects<R, C> {
 pub struct Write {
     /// Identifies this write when [`Shard::written`](crate::Shard::written) reports its result.
     pub id: WriteId,
-    pub batch: Batch,
+    pub batch: BatchKind,
     /// The records of the batch, in order. Empty only if the batch is a transaction marker.
     pub records: Vec<Record>,
 }
@@ -42,7 +42,7 @@ pub struct Write {
 /// Whether a batch that a coordinator appends has plain records, transactional records or a
 /// transaction marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Batch {
+pub enum BatchKind {
     Plain,
     /// Records within a producer's transaction.
     Transactional {

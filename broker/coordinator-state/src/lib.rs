@@ -14,7 +14,7 @@ mod effects;
 use bytes::Bytes;
 
 pub use cluster::{Cluster, FixedCluster, Topic};
-pub use effects::{Batch, Effects, Marker, Record, ReplyToken, Write, WriteError, WriteId};
+pub use effects::{BatchKind, Effects, Marker, Record, ReplyToken, Write, WriteError, WriteId};
 
 /// The state machine of a coordinator for one partition of its internal topic.
 pub trait Shard: Sized + Send + 'static {
@@ -24,10 +24,10 @@ pub trait Shard: Sized + Send + 'static {
     type Reply: Send + 'static;
     /// A task that the coordinator delegates to the broker, because it is slow or needs the
     /// network.
-    type Call: Send + 'static;
-    /// The result of a task that the coordinator delegated to the broker ([`Shard::Call`]). The
+    type Task: Send + 'static;
+    /// The result of a task that the coordinator delegated to the broker ([`Shard::Task`]). The
     /// result must identify its task.
-    type Outcome: Send + 'static;
+    type TaskResult: Send + 'static;
     /// Why a record cannot be decoded.
     type ReplayError: std::error::Error;
 
@@ -40,14 +40,14 @@ pub trait Shard: Sized + Send + 'static {
     fn new(config: Self::Config) -> Self;
 
     /// Applies the next record of the log.
-    fn replay(&mut self, record: Replayed<'_>) -> Result<(), Self::ReplayError>;
+    fn replay(&mut self, record: ReplayedRecord<'_>) -> Result<(), Self::ReplayError>;
 
     /// Applies the next transaction marker of the log, in order with the records.
     fn replay_marker(&mut self, _producer_id: i64, _commit: bool) {}
 
     /// Called once the whole log is replayed and is treated as replicated. Requests, timers and
     /// other events are delivered only after this call.
-    fn loaded(&mut self, moment: &Moment<'_>) -> EffectsOf<Self>;
+    fn on_loaded(&mut self, event_context: &EventContext<'_>) -> EffectsOf<Self>;
 
     /// Handles a request. The reply is returned by this call or by a later one. Every `ReplyToken`
     /// gets exactly one reply, at the latest from [`Shard::unload`].
@@ -55,39 +55,43 @@ pub trait Shard: Sized + Send + 'static {
         &mut self,
         token: ReplyToken,
         request: Self::Request,
-        moment: &Moment<'_>,
+        event_context: &EventContext<'_>,
     ) -> EffectsOf<Self>;
 
     /// Called when a [`Write`] is replicated or has failed. Results arrive in the order of the
     /// writes. A failed write is not in the log, unless the leadership is lost, in which case all
     /// later writes fail too.
-    fn written(
+    fn on_write_completed(
         &mut self,
         id: WriteId,
         result: Result<(), WriteError>,
-        moment: &Moment<'_>,
+        event_context: &EventContext<'_>,
     ) -> EffectsOf<Self>;
 
-    /// Delivers the result of a task that was delegated to the broker ([`Shard::Call`]). Tasks
+    /// Delivers the result of a task that was delegated to the broker ([`Shard::Task`]). Tasks
     /// finish in any order, and are cancelled when the coordinator is unloaded.
-    fn called(&mut self, outcome: Self::Outcome, moment: &Moment<'_>) -> EffectsOf<Self>;
+    fn on_task_completed(
+        &mut self,
+        outcome: Self::TaskResult,
+        event_context: &EventContext<'_>,
+    ) -> EffectsOf<Self>;
 
     /// Fires the expired timers. Called at [`Shard::next_timer_ms`], or later.
-    fn tick(&mut self, moment: &Moment<'_>) -> EffectsOf<Self>;
+    fn tick(&mut self, event_context: &EventContext<'_>) -> EffectsOf<Self>;
 
-    /// The deadline of the next timer, on the clock of [`Moment::monotonic_ms`].
+    /// The deadline of the next timer, on the clock of [`EventContext::monotonic_ms`].
     fn next_timer_ms(&self) -> Option<i64>;
 
     /// Called when topics were deleted since the last call, or since the log was replayed. The
-    /// deleted topics are those whose ids are no longer in [`Moment::cluster`], unless they
+    /// deleted topics are those whose ids are no longer in [`EventContext::cluster`], unless they
     /// [may be lost](Cluster::may_be_lost).
-    fn topics_deleted(&mut self, _moment: &Moment<'_>) -> EffectsOf<Self> {
+    fn topics_deleted(&mut self, _event_context: &EventContext<'_>) -> EffectsOf<Self> {
         Effects::default()
     }
 
     /// Called when topics, partition counts, configurations or feature levels may have changed. One
     /// call can cover several changes.
-    fn metadata_changed(&mut self, _moment: &Moment<'_>) -> EffectsOf<Self> {
+    fn metadata_changed(&mut self, _event_context: &EventContext<'_>) -> EffectsOf<Self> {
         Effects::default()
     }
 
@@ -96,7 +100,7 @@ pub trait Shard: Sized + Send + 'static {
 
     /// Describes the group or transaction that a record key belongs to, for log messages. Example:
     /// `group "billing"`.
-    fn owner(_key: &Bytes) -> Option<String> {
+    fn describe_key(_key: &Bytes) -> Option<String> {
         None
     }
 
@@ -105,11 +109,11 @@ pub trait Shard: Sized + Send + 'static {
 }
 
 /// The replies, appends and background tasks that the coordinator `S` returns to the broker.
-pub type EffectsOf<S> = Effects<<S as Shard>::Reply, <S as Shard>::Call>;
+pub type EffectsOf<S> = Effects<<S as Shard>::Reply, <S as Shard>::Task>;
 
 /// A record of the internal topic that is replayed while a coordinator loads.
 #[derive(Clone, Copy, Debug)]
-pub struct Replayed<'a> {
+pub struct ReplayedRecord<'a> {
     pub offset: i64,
     /// The producer whose transaction contains the record; `None` outside a transaction.
     pub producer_id: Option<i64>,
@@ -118,16 +122,15 @@ pub struct Replayed<'a> {
     pub value: Option<&'a Bytes>,
 }
 
-impl<'a> Replayed<'a> {
-    /// A record outside a transaction.
-    pub fn plain(offset: i64, key: &'a Bytes, value: Option<&'a Bytes>) -> Self {
+impl<'a> ReplayedRecord<'a> {
+    pub fn non_transactional(offset: i64, key: &'a Bytes, value: Option<&'a Bytes>) -> Self {
         Self { offset, producer_id: None, key, value }
     }
 }
 
 /// The current time, leader epoch and cluster metadata, passed to a coordinator with every event.
 #[derive(Clone, Copy)]
-pub struct Moment<'a> {
+pub struct EventContext<'a> {
     /// Monotonic time with an arbitrary origin, used for timers.
     pub monotonic_ms: i64,
     /// Unix time, used for timestamps that are stored in records or compared with stored ones. An

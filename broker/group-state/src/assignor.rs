@@ -69,7 +69,7 @@ impl Assignor {
 
 impl GroupSpec {
     /// The number of partitions plus subscriptions, as an estimate of the assignor's work.
-    pub(crate) fn size(&self) -> usize {
+    pub(crate) fn work_estimate(&self) -> usize {
         let partitions = self.topics.iter().map(|topic| topic.partitions as usize);
         let subscriptions =
             self.members.iter().map(|it| it.named_topics.len() + it.matched_topics.len());

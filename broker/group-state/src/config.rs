@@ -54,10 +54,10 @@ pub struct Config {
 /// The `group.consumer.*` settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerConfig {
-    pub session_timeout_ms: Bounded,
-    pub heartbeat_interval_ms: Bounded,
+    pub session_timeout_ms: BoundedSetting,
+    pub heartbeat_interval_ms: BoundedSetting,
     /// The minimum time between two target assignments.
-    pub assignment_interval_ms: Bounded,
+    pub assignment_interval_ms: BoundedSetting,
     pub max_size: usize,
     /// The enabled assignors. The first one is the default.
     pub assignors: Vec<Assignor>,
@@ -73,7 +73,7 @@ pub struct ConsumerConfig {
 
 /// A broker's default for a setting that a group can override within a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Bounded {
+pub struct BoundedSetting {
     pub default: i32,
     pub min: i32,
     pub max: i32,
@@ -89,7 +89,7 @@ pub enum GroupConfigError {
     SessionTooShort,
 }
 
-impl Bounded {
+impl BoundedSetting {
     /// The effective value for a group, given its override `own`. The override is clamped, because
     /// the allowed range may have changed since it was validated.
     pub(crate) fn resolve(self, own: Option<&str>) -> i32 {
@@ -109,7 +109,7 @@ impl ConsumerConfig {
         old: impl Fn(&str) -> Option<&'a str>,
         new: impl Fn(&str) -> Option<&'a str>,
     ) -> Result<(), GroupConfigError> {
-        for (key, Bounded { min, max, .. }) in [
+        for (key, BoundedSetting { min, max, .. }) in [
             (SESSION_TIMEOUT, self.session_timeout_ms),
             (HEARTBEAT_INTERVAL, self.heartbeat_interval_ms),
             (ASSIGNMENT_INTERVAL, self.assignment_interval_ms),
@@ -130,7 +130,7 @@ impl ConsumerConfig {
 
 impl Config {
     /// Kafka 4.3's defaults.
-    pub fn kafka() -> Self {
+    pub fn kafka_defaults() -> Self {
         Self {
             group_min_session_timeout_ms: 6_000,
             group_max_session_timeout_ms: 1_800_000,
@@ -147,9 +147,9 @@ impl Config {
             writes_in_flight_max: 10_000,
             write_bytes_max: 512 * 1024,
             consumer: ConsumerConfig {
-                session_timeout_ms: Bounded { default: 45_000, min: 45_000, max: 60_000 },
-                heartbeat_interval_ms: Bounded { default: 5_000, min: 5_000, max: 15_000 },
-                assignment_interval_ms: Bounded { default: 1_000, min: 0, max: 15_000 },
+                session_timeout_ms: BoundedSetting { default: 45_000, min: 45_000, max: 60_000 },
+                heartbeat_interval_ms: BoundedSetting { default: 5_000, min: 5_000, max: 15_000 },
+                assignment_interval_ms: BoundedSetting { default: 1_000, min: 0, max: 15_000 },
                 max_size: i32::MAX as usize,
                 assignors: vec![Assignor::Uniform, Assignor::Range],
                 allows_upgrade: true,

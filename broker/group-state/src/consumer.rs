@@ -32,7 +32,7 @@ use crate::job::JobId;
 use journal::Journal;
 pub(crate) use migration::Downgrade;
 pub(crate) use offsets::RejectedPartitions;
-use patterns::Refresh;
+use patterns::PatternRefresh;
 pub(crate) use records::decode;
 pub(crate) use state::Change;
 use state::GroupState;
@@ -43,7 +43,7 @@ pub(crate) struct ConsumerGroup {
     /// The group's persistent state, including changes that are not replicated yet.
     pub(crate) state: GroupState,
     journal: Journal,
-    pub(crate) origin: Origin,
+    pub(crate) origin: RollbackState,
     pub(crate) downgrade: Option<Downgrade>,
     /// The value of the metadata change counter (`Context::metadata_version`) when the subscribed
     /// topics were last checked for changes.
@@ -53,7 +53,7 @@ pub(crate) struct ConsumerGroup {
     /// Monotonic time of the last target assignment.
     assigned_ms: Option<i64>,
     /// For each subscription regex, the state of the latest search for matching topics.
-    refreshes: BTreeMap<Name, Refresh>,
+    refreshes: BTreeMap<Name, PatternRefresh>,
     /// Wall-clock time at which a member was last removed, if that happened on this coordinator.
     member_removed_ms: Option<i64>,
     /// For each member id, the last member epoch in which the member owned partitions of a deleted
@@ -64,7 +64,7 @@ pub(crate) struct ConsumerGroup {
 
 /// Determines what a group reverts to if its next write fails.
 #[derive(Debug)]
-pub(crate) enum Origin {
+pub(crate) enum RollbackState {
     /// The group has records in the log, so a failed write reverts it to its replicated state.
     Stored,
     /// The group has no record in the log yet, so a failed write removes it.
@@ -74,7 +74,7 @@ pub(crate) enum Origin {
 }
 
 impl ConsumerGroup {
-    pub(crate) fn new(id: Name, origin: Origin) -> Self {
+    pub(crate) fn new(id: Name, origin: RollbackState) -> Self {
         Self {
             id,
             state: GroupState::default(),

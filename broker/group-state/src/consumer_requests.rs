@@ -4,13 +4,13 @@
 use coordinator_state::Cluster;
 use tracing::info;
 
-use crate::consumer::{ConsumerGroup, Downgrade, Origin};
+use crate::consumer::{ConsumerGroup, Downgrade, RollbackState};
 use crate::context::Context;
 use crate::coordinator::Coordinator;
 use crate::group::Group;
 use crate::reply::{GroupError, Reply};
 use crate::request::{ConsumerHeartbeat, JOIN_EPOCH, Request};
-use crate::{Moment, Name, ReplyToken};
+use crate::{EventContext, Name, ReplyToken};
 
 impl Coordinator {
     /// Serves a join, sync, heartbeat or leave request for an existing consumer group. Returns any
@@ -22,9 +22,11 @@ impl Coordinator {
         cluster: &dyn Cluster,
     ) -> Option<Request> {
         let context = &mut self.context;
-        let Some((group_id, member_id)) = request.membership() else { return Some(request) };
+        let Some((group_id, member_id)) = request.group_and_member_id() else {
+            return Some(request);
+        };
         let Some(group) = self.consumer_groups.get_mut(group_id) else { return Some(request) };
-        if group.is_overdue() {
+        if group.is_write_overdue() {
             // The group's pending write to `__consumer_offsets` has timed out. Reject the request
             // but renew the member's session, so that slow replication does not expire members.
             member_id.into_iter().for_each(|id| group.renew_session(context, cluster, id));
@@ -91,7 +93,7 @@ impl Coordinator {
         if let Some(mut classic) = self.groups.remove(id) {
             info!(group = &**id, "converting the classic group to a consumer group");
             classic.suspend(context);
-            group.origin = Origin::Upgraded(Box::new(classic));
+            group.origin = RollbackState::Upgraded(Box::new(classic));
             group.restore_timers(context, cluster);
         }
         group.flush(context);
@@ -114,7 +116,7 @@ impl Coordinator {
         }
     }
 
-    pub(crate) fn consumer_write_succeeded(&mut self, id: &Name, moment: &Moment<'_>) {
+    pub(crate) fn consumer_write_succeeded(&mut self, id: &Name, event_context: &EventContext<'_>) {
         let Some(group) = self.consumer_groups.get_mut(id) else { return };
         group.write_succeeded(&mut self.context);
         if group.is_replicated()
@@ -123,7 +125,7 @@ impl Coordinator {
             info!(group = &**id, "converted the consumer group to a classic group");
             self.replace_consumer_group(id, Some(*classic));
             for (token, request) in parked {
-                self.serve(token, request, moment);
+                self.serve(token, request, event_context);
             }
         }
     }
@@ -136,10 +138,10 @@ impl Coordinator {
     ) {
         let Some(group) = self.consumer_groups.get_mut(id) else { return };
         group.write_failed(&mut self.context, error);
-        match std::mem::replace(&mut group.origin, Origin::Stored) {
-            Origin::Stored => group.restore_timers(&mut self.context, cluster),
-            Origin::Upgraded(classic) => self.replace_consumer_group(id, Some(*classic)),
-            Origin::New => {
+        match std::mem::replace(&mut group.origin, RollbackState::Stored) {
+            RollbackState::Stored => group.restore_timers(&mut self.context, cluster),
+            RollbackState::Upgraded(classic) => self.replace_consumer_group(id, Some(*classic)),
+            RollbackState::New => {
                 // The group's creation failed. If offsets were committed meanwhile, keep an empty
                 // classic group to hold them.
                 let has_offsets = !self.offsets.keys_of(id).is_empty();

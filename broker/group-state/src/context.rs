@@ -4,16 +4,16 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use coordinator_state::Batch;
+use coordinator_state::BatchKind;
 
 use crate::config::Config;
-use crate::job::{Input, Job, JobId};
+use crate::job::{Job, JobId, JobInput};
 use crate::member::Member;
 use crate::offsets::OffsetKey;
 use crate::reply::{GroupError, Reply};
 use crate::request::{FetchOffsets, Request};
 use crate::timers::{Timer, Timers};
-use crate::{Effects, Moment, Name, Record, ReplyToken, Write, WriteId};
+use crate::{Effects, EventContext, Name, Record, ReplyToken, Write, WriteId};
 
 /// While this many background jobs run, the evaluation of a regular expression is postponed to a
 /// later heartbeat.
@@ -22,7 +22,7 @@ const JOBS_MAX: usize = 256;
 /// A write to `__consumer_offsets` that awaits replication, with the responses and state changes
 /// that depend on it.
 #[derive(Debug, Default)]
-pub(crate) struct InFlight {
+pub(crate) struct InFlightWrite {
     /// Responses to send once the write is replicated.
     pub(crate) replies: Vec<(ReplyToken, Reply)>,
     /// The OffsetFetch requests with `require_stable` that wait for this write. Their offsets are
@@ -32,27 +32,27 @@ pub(crate) struct InFlight {
     /// The offsets that the write sets or deletes.
     pub(crate) offsets: Vec<OffsetKey>,
     /// The kind of batch, if the write is a transactional offset commit or a transaction marker.
-    pub(crate) transaction: Option<Batch>,
+    pub(crate) transaction: Option<BatchKind>,
     /// The group transition that depends on the result of the write.
-    pub(crate) outcome: Option<Outcome>,
+    pub(crate) outcome: Option<DeferredTransition>,
 }
 
 /// A group transition that is deferred until a write completes.
 #[derive(Debug)]
-pub(crate) enum Outcome {
+pub(crate) enum DeferredTransition {
     /// The write stores the leader's assignment. Once it is replicated, the group becomes Stable,
     /// provided that the group is still in CompletingRebalance for this generation.
     Assigned { group_id: Name, generation_id: i32, assignments: BTreeMap<Name, Bytes> },
     /// The write stores the new member id of a static member that rejoined without a rebalance. On
     /// success the member gets its JoinGroup response; on failure the old member is restored.
-    Replaced(Replacement),
+    Replaced(StaticMemberReplacement),
     /// The write stores changes to the named consumer group. They are undone if it fails.
     ConsumerGroup(Name),
 }
 
 /// A restarted static member that took over from its old member id without a rebalance.
 #[derive(Debug)]
-pub(crate) struct Replacement {
+pub(crate) struct StaticMemberReplacement {
     pub(crate) group_id: Name,
     pub(crate) generation_id: i32,
     pub(crate) predecessor: Member,
@@ -80,7 +80,7 @@ pub(crate) struct Context {
     pub(crate) jobs_running: usize,
     last_job_id: JobId,
     effects: Effects,
-    writes: BTreeMap<WriteId, InFlight>,
+    writes: BTreeMap<WriteId, InFlightWrite>,
     last_write_id: WriteId,
 }
 
@@ -101,9 +101,9 @@ impl Context {
     }
 
     /// Updates the clocks before the coordinator handles an event.
-    pub(crate) fn advance(&mut self, moment: &Moment<'_>) {
-        self.monotonic_ms = self.monotonic_ms.max(moment.monotonic_ms);
-        self.wall_ms = moment.wall_ms;
+    pub(crate) fn advance(&mut self, event_context: &EventContext<'_>) {
+        self.monotonic_ms = self.monotonic_ms.max(event_context.monotonic_ms);
+        self.wall_ms = event_context.wall_ms;
     }
 
     /// Queues the response to a request.
@@ -123,17 +123,17 @@ impl Context {
 
     /// Queues a batch for appending to the log. `in_flight` holds what depends on the write, and is
     /// returned by [`Context::take_write`] when the write completes.
-    pub(crate) fn write(&mut self, records: Vec<Record>, in_flight: InFlight) -> WriteId {
+    pub(crate) fn write(&mut self, records: Vec<Record>, in_flight: InFlightWrite) -> WriteId {
         let id = self.next_write_id();
         self.last_write_id = id;
         self.schedule(Timer::Write(id), self.config.offsets_commit_timeout_ms);
-        let batch = in_flight.transaction.unwrap_or(Batch::Plain);
+        let batch = in_flight.transaction.unwrap_or(BatchKind::Plain);
         self.writes.insert(id, in_flight);
         self.effects.writes.push(Write { id, batch, records });
         id
     }
 
-    pub(crate) fn start_job(&mut self, group_id: &Name, input: Input) -> JobId {
+    pub(crate) fn start_job(&mut self, group_id: &Name, input: JobInput) -> JobId {
         self.last_job_id += 1;
         self.jobs_running += 1;
         self.effects.calls.push(Job { id: self.last_job_id, group_id: group_id.clone(), input });
@@ -146,7 +146,7 @@ impl Context {
 
     /// Defers an OffsetFetch until the write is replicated. Rejects it immediately if the write has
     /// already timed out.
-    pub(crate) fn fetch_after(&mut self, write: WriteId, token: ReplyToken, fetch: FetchOffsets) {
+    pub(crate) fn defer_fetch(&mut self, write: WriteId, token: ReplyToken, fetch: FetchOffsets) {
         // Reject the fetch if the write has already timed out, because no timer would end the wait.
         if !self.timers.is_armed(&Timer::Write(write)) {
             let request = Request::FetchOffsets(fetch);
@@ -158,31 +158,33 @@ impl Context {
     }
 
     /// Removes and returns the entry of a write that was replicated or has failed.
-    pub(crate) fn take_write(&mut self, id: WriteId) -> Option<InFlight> {
+    pub(crate) fn take_write(&mut self, id: WriteId) -> Option<InFlightWrite> {
         self.timers.cancel(&Timer::Write(id));
         self.writes.remove(&id)
     }
 
     /// Takes the requests and the group transition that wait for a timed-out write. The write's
     /// offset commits remain pending until it succeeds or fails.
-    pub(crate) fn expire_write(&mut self, id: WriteId) -> InFlight {
-        let Some(write) = self.writes.get_mut(&id) else { return InFlight::default() };
+    pub(crate) fn expire_write(&mut self, id: WriteId) -> InFlightWrite {
+        let Some(write) = self.writes.get_mut(&id) else { return InFlightWrite::default() };
         let outcome = match &write.outcome {
             // Clone the outcome instead of taking it, because a consumer group is notified twice:
             // of this timeout, and later of the write's final result.
-            Some(Outcome::ConsumerGroup(id)) => Some(Outcome::ConsumerGroup(id.clone())),
+            Some(DeferredTransition::ConsumerGroup(id)) => {
+                Some(DeferredTransition::ConsumerGroup(id.clone()))
+            }
             _ => write.outcome.take(),
         };
-        InFlight {
+        InFlightWrite {
             replies: std::mem::take(&mut write.replies),
             fetches: std::mem::take(&mut write.fetches),
             outcome,
-            ..InFlight::default()
+            ..InFlightWrite::default()
         }
     }
 
     /// Removes and returns all writes in flight. Called when the coordinator is unloaded.
-    pub(crate) fn take_writes(&mut self) -> Vec<InFlight> {
+    pub(crate) fn take_writes(&mut self) -> Vec<InFlightWrite> {
         std::mem::take(&mut self.writes).into_values().collect()
     }
 
@@ -202,7 +204,7 @@ impl Context {
     /// Whether the group's assignment for this generation is written but not yet replicated.
     pub(crate) fn is_assigning(&self, id: &Name, generation: i32) -> bool {
         self.writes.values().any(|write| match &write.outcome {
-            Some(Outcome::Assigned { group_id, generation_id, .. }) => {
+            Some(DeferredTransition::Assigned { group_id, generation_id, .. }) => {
                 group_id == id && *generation_id == generation
             }
             _ => false,

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use ::coordinator_state::{Batch, Rejection, Replayed};
+use ::coordinator_state::{BatchKind, Rejection, ReplayedRecord};
 use bytes::Bytes;
 use tracing::warn;
 
 use crate::admission;
 use crate::config::Config;
 use crate::consumer::{self, ConsumerGroup};
-use crate::context::{Context, InFlight, Outcome};
+use crate::context::{Context, DeferredTransition, InFlightWrite};
 use crate::group::Group;
 use crate::job::{Job, JobResult};
 use crate::offsets::Offsets;
@@ -18,7 +18,7 @@ use crate::records::Entry;
 use crate::reply::{GroupError, JoinReply, Reply};
 use crate::request::{Join, Leave, Request, Sync};
 use crate::timers::Timer;
-use crate::{Effects, Moment, Name, ReplyToken, Shard, WriteError, WriteId, records};
+use crate::{Effects, EventContext, Name, ReplyToken, Shard, WriteError, WriteId, records};
 
 /// The group coordinator for one partition of `__consumer_offsets` (a shard). The crate
 /// documentation describes how the broker drives it.
@@ -58,8 +58,8 @@ impl Shard for Coordinator {
     type Config = Config;
     type Request = Request;
     type Reply = Reply;
-    type Call = Job;
-    type Outcome = JobResult;
+    type Task = Job;
+    type TaskResult = JobResult;
     type ReplayError = records::RecordError;
 
     fn new(config: Config) -> Self {
@@ -73,7 +73,7 @@ impl Shard for Coordinator {
         }
     }
 
-    fn replay(&mut self, record: Replayed<'_>) -> Result<(), Self::ReplayError> {
+    fn replay(&mut self, record: ReplayedRecord<'_>) -> Result<(), Self::ReplayError> {
         self.restore(record)
     }
 
@@ -81,17 +81,22 @@ impl Shard for Coordinator {
         self.restore_marker(producer_id, commit);
     }
 
-    fn loaded(&mut self, moment: &Moment<'_>) -> Effects {
-        self.context.advance(moment);
-        self.finish_loading(moment);
+    fn on_loaded(&mut self, event_context: &EventContext<'_>) -> Effects {
+        self.context.advance(event_context);
+        self.finish_loading(event_context);
         self.context.take_effects()
     }
 
-    fn handle(&mut self, token: ReplyToken, request: Request, moment: &Moment<'_>) -> Effects {
-        self.context.advance(moment);
+    fn handle(
+        &mut self,
+        token: ReplyToken,
+        request: Request,
+        event_context: &EventContext<'_>,
+    ) -> Effects {
+        self.context.advance(event_context);
         let writes_in_flight = self.context.writes_in_flight();
         match admission::admit(&request, &self.context.config, writes_in_flight) {
-            Ok(()) => self.serve(token, request, moment),
+            Ok(()) => self.serve(token, request, event_context),
             Err(error) => self.context.reply(token, request.reject(error)),
         }
         self.context.take_effects()
@@ -100,26 +105,26 @@ impl Shard for Coordinator {
     /// Handles the final result of a write. This is not called on a timeout: the coordinator itself
     /// fails the waiting requests after `offsets.commit.timeout.ms`, and still applies a result
     /// that arrives later.
-    fn written(
+    fn on_write_completed(
         &mut self,
         id: WriteId,
         result: Result<(), WriteError>,
-        moment: &Moment<'_>,
+        event_context: &EventContext<'_>,
     ) -> Effects {
-        self.context.advance(moment);
+        self.context.advance(event_context);
         let Some(write) = self.context.take_write(id) else { return Effects::default() };
         let deleted = self.deleted.remove(&id).unwrap_or_default();
         match (result, write.transaction) {
-            (Ok(()), None | Some(Batch::Plain)) => {
+            (Ok(()), None | Some(BatchKind::Plain)) => {
                 write.offsets.iter().for_each(|key| self.offsets.commit(id, key));
             }
-            (Ok(()), Some(Batch::Transactional { producer_id, .. })) => {
+            (Ok(()), Some(BatchKind::Transactional { producer_id, .. })) => {
                 write
                     .offsets
                     .iter()
                     .for_each(|key| self.offsets.confirm_pending(id, producer_id, key));
             }
-            (Ok(()), Some(Batch::Marker(marker))) => {
+            (Ok(()), Some(BatchKind::Marker(marker))) => {
                 self.offsets.end_transaction(id, marker.producer_id, marker.commit);
             }
             (Err(_), _) => {
@@ -141,22 +146,30 @@ impl Shard for Coordinator {
         self.complete_write(
             write,
             result.map_err(|error| WriteFailure::Failed(error.into())),
-            moment,
+            event_context,
         );
         self.context.take_effects()
     }
 
-    fn called(&mut self, result: JobResult, moment: &Moment<'_>) -> Effects {
-        self.context.advance(moment);
+    fn on_task_completed(
+        &mut self,
+        result: JobResult,
+        event_context: &EventContext<'_>,
+    ) -> Effects {
+        self.context.advance(event_context);
         self.context.jobs_running -= 1;
-        self.with_consumer_group(&result.group_id.clone(), moment.cluster, |group, context| {
-            group.job_finished(context, moment.cluster, result);
-        });
+        self.with_consumer_group(
+            &result.group_id.clone(),
+            event_context.cluster,
+            |group, context| {
+                group.job_finished(context, event_context.cluster, result);
+            },
+        );
         self.context.take_effects()
     }
 
-    fn tick(&mut self, moment: &Moment<'_>) -> Effects {
-        self.context.advance(moment);
+    fn tick(&mut self, event_context: &EventContext<'_>) -> Effects {
+        self.context.advance(event_context);
         while let Some(timer) = self.context.timers.pop_due(self.context.monotonic_ms) {
             match timer {
                 Timer::Join { group_id } => {
@@ -169,20 +182,20 @@ impl Shard for Coordinator {
                     self.with_group(&group_id, |group, context| {
                         group.session_timed_out(context, &member_id);
                     });
-                    self.with_consumer_group(&group_id, moment.cluster, |group, context| {
+                    self.with_consumer_group(&group_id, event_context.cluster, |group, context| {
                         group.remove_members(
                             context,
-                            moment.cluster,
+                            event_context.cluster,
                             &[member_id],
                             "session timeout",
                         );
                     });
                 }
                 Timer::Rebalance { group_id, member_id } => {
-                    self.with_consumer_group(&group_id, moment.cluster, |group, context| {
+                    self.with_consumer_group(&group_id, event_context.cluster, |group, context| {
                         group.remove_members(
                             context,
-                            moment.cluster,
+                            event_context.cluster,
                             &[member_id],
                             "rebalance timeout",
                         );
@@ -191,7 +204,7 @@ impl Shard for Coordinator {
                 Timer::Write(id) => {
                     warn!(?id, "a write to the offsets topic timed out");
                     let overdue = self.context.expire_write(id);
-                    self.complete_write(overdue, Err(WriteFailure::TimedOut), moment);
+                    self.complete_write(overdue, Err(WriteFailure::TimedOut), event_context);
                 }
                 Timer::OffsetExpiry => self.expire_offsets(),
             }
@@ -205,15 +218,15 @@ impl Shard for Coordinator {
         self.context.timers.next_ms()
     }
 
-    fn topics_deleted(&mut self, moment: &Moment<'_>) -> Effects {
-        self.context.advance(moment);
-        self.delete_offsets_of_deleted_topics(moment.cluster);
-        self.metadata_changed(moment)
+    fn topics_deleted(&mut self, event_context: &EventContext<'_>) -> Effects {
+        self.context.advance(event_context);
+        self.delete_offsets_of_deleted_topics(event_context.cluster);
+        self.metadata_changed(event_context)
     }
 
     /// Records that the cluster metadata has changed. Each consumer group rechecks its subscribed
     /// topics on its next heartbeat.
-    fn metadata_changed(&mut self, _: &Moment<'_>) -> Effects {
+    fn metadata_changed(&mut self, _: &EventContext<'_>) -> Effects {
         self.context.metadata_version += 1;
         self.context.take_effects()
     }
@@ -237,7 +250,7 @@ impl Shard for Coordinator {
         self.context.take_effects().replies
     }
 
-    fn owner(key: &Bytes) -> Option<String> {
+    fn describe_key(key: &Bytes) -> Option<String> {
         let group_id = match records::decode(key, None).ok()? {
             Some(Entry::Offset(offset, _)) => offset.group_id,
             Some(Entry::Group(group_id, _)) => group_id,
@@ -279,11 +292,16 @@ impl Coordinator {
         }
     }
 
-    pub(crate) fn serve(&mut self, token: ReplyToken, mut request: Request, moment: &Moment<'_>) {
+    pub(crate) fn serve(
+        &mut self,
+        token: ReplyToken,
+        mut request: Request,
+        event_context: &EventContext<'_>,
+    ) {
         if let Request::Join(join) = &mut request {
-            normalize(join);
+            normalize_join(join);
         }
-        let Some(request) = self.serve_consumer_group(token, request, moment.cluster) else {
+        let Some(request) = self.serve_consumer_group(token, request, event_context.cluster) else {
             return;
         };
         match request {
@@ -297,22 +315,24 @@ impl Coordinator {
                 self.context.reply(token, Reply::Heartbeat(result));
             }
             Request::Leave(leave) => self.leave(leave, token),
-            Request::CommitOffsets(commit) => self.commit_offsets(commit, token, moment),
+            Request::CommitOffsets(commit) => self.commit_offsets(commit, token, event_context),
             Request::FetchOffsets(fetch) => self.fetch_offsets(fetch, token),
             Request::DeleteOffsets(delete) => self.delete_offsets(&delete, token),
             Request::DeleteGroups(group_ids) => self.delete_groups(&group_ids, token),
             Request::WriteMarker(marker) => self.write_marker(marker, token),
             Request::ConsumerHeartbeat(heartbeat) => {
-                if let Err(error) = self.create_consumer_group(token, &heartbeat, moment.cluster) {
+                if let Err(error) =
+                    self.create_consumer_group(token, &heartbeat, event_context.cluster)
+                {
                     self.context.reply(token, Reply::ConsumerHeartbeat(Err(error)));
                 }
             }
             Request::DescribeGroups(it) => {
                 self.context.reply(token, self.describe_classic_groups(&it))
             }
-            Request::DescribeConsumerGroups(ids) => {
-                self.context.reply(token, self.describe_consumer_groups(&ids, moment.cluster))
-            }
+            Request::DescribeConsumerGroups(ids) => self
+                .context
+                .reply(token, self.describe_consumer_groups(&ids, event_context.cluster)),
             Request::ListGroups(it) => self.context.reply(token, self.list_groups(&it)),
         }
     }
@@ -338,7 +358,7 @@ impl Coordinator {
         let record = records::new_group(&group);
         group.join(&mut self.context, join, token);
         if !group.is_unused() {
-            self.context.write(vec![record], InFlight::default());
+            self.context.write(vec![record], InFlightWrite::default());
             self.groups.insert(group.id.clone(), group);
         }
     }
@@ -362,9 +382,9 @@ impl Coordinator {
     /// Completes the requests and the group transition that waited for a write.
     fn complete_write(
         &mut self,
-        write: InFlight,
+        write: InFlightWrite,
         result: Result<(), WriteFailure>,
-        moment: &Moment<'_>,
+        event_context: &EventContext<'_>,
     ) {
         for (token, reply) in write.replies {
             let reply = match &result {
@@ -382,26 +402,26 @@ impl Coordinator {
         }
         match write.outcome {
             None => {}
-            Some(Outcome::Assigned { group_id, generation_id, assignments }) => {
+            Some(DeferredTransition::Assigned { group_id, generation_id, assignments }) => {
                 let result = result.map(|()| assignments).map_err(|error| error.reason());
                 self.with_group(&group_id, |group, context| {
-                    group.assigned(context, generation_id, result);
+                    group.on_assignment_written(context, generation_id, result);
                 });
             }
-            Some(Outcome::Replaced(replacement)) => {
+            Some(DeferredTransition::Replaced(replacement)) => {
                 let result = result.map_err(|failure| match failure {
                     WriteFailure::Failed(error) => ReplaceError::Failed(error),
                     WriteFailure::TimedOut => ReplaceError::TimedOut,
                 });
                 let group_id = replacement.group_id.clone();
                 self.with_group(&group_id, |group, context| {
-                    group.replaced(context, replacement, result);
+                    group.on_replacement_written(context, replacement, result);
                 });
             }
-            Some(Outcome::ConsumerGroup(id)) => match result {
-                Ok(()) => self.consumer_write_succeeded(&id, moment),
+            Some(DeferredTransition::ConsumerGroup(id)) => match result {
+                Ok(()) => self.consumer_write_succeeded(&id, event_context),
                 Err(WriteFailure::Failed(error)) => {
-                    self.consumer_write_failed(&id, error, moment.cluster)
+                    self.consumer_write_failed(&id, error, event_context.cluster)
                 }
                 Err(WriteFailure::TimedOut) => {
                     if let Some(group) = self.consumer_groups.get_mut(&id) {
@@ -445,7 +465,7 @@ impl WriteFailure {
 }
 
 /// Clamps a negative rebalance timeout, and removes duplicate protocols.
-fn normalize(join: &mut Join) {
+fn normalize_join(join: &mut Join) {
     join.rebalance_timeout_ms = join.rebalance_timeout_ms.max(0);
     let mut names = std::collections::BTreeSet::new();
     join.protocols.retain(|protocol| names.insert(protocol.name.clone()));

@@ -7,7 +7,7 @@ use tracing::info;
 use uuid::Uuid;
 
 use crate::consumer::ConsumerGroup;
-use crate::context::InFlight;
+use crate::context::InFlightWrite;
 use crate::coordinator::{Coordinator, DeletedGroup};
 use crate::group::{Group, State};
 use crate::offsets::{OffsetKey, is_same_topic};
@@ -36,7 +36,7 @@ impl Coordinator {
             None if consumer.is_none() => Some(GroupError::GroupIdNotFound),
             // Reject a non-empty group whose protocol type is not `consumer`: the coordinator
             // cannot tell which topics its members subscribe to.
-            Some(it) if it.state != State::Empty && !it.is_consumer_group() => {
+            Some(it) if it.state != State::Empty && !it.has_consumer_protocol_type() => {
                 Some(GroupError::NonEmptyGroup)
             }
             _ => None,
@@ -89,7 +89,7 @@ impl Coordinator {
         for group_id in group_ids {
             let (expired, kept): (Vec<_>, Vec<_>) =
                 self.offsets.keys_of(&group_id).into_iter().partition(|key| self.has_expired(key));
-            self.add_offsets(&mut tombstones, expired);
+            self.add_offset_tombstones(&mut tombstones, expired);
             let is_joining =
                 self.groups.get(&group_id).is_some_and(|it| !it.pending_members.is_empty());
             if kept.is_empty()
@@ -136,7 +136,7 @@ impl Coordinator {
                 });
                 is_missing && !self.offsets.values(key).any(|it| may_be_lost(it.topic_id))
             });
-            self.add_offsets(&mut tombstones, keys);
+            self.add_offset_tombstones(&mut tombstones, keys);
         }
         self.write_tombstones(tombstones, Vec::new());
     }
@@ -174,7 +174,7 @@ impl Coordinator {
         }
     }
 
-    fn add_offsets(&mut self, tombstones: &mut Tombstones, keys: Vec<OffsetKey>) {
+    fn add_offset_tombstones(&mut self, tombstones: &mut Tombstones, keys: Vec<OffsetKey>) {
         for key in keys {
             self.flush_if_full(
                 tombstones,
@@ -205,7 +205,7 @@ impl Coordinator {
         let records = offsets.iter().map(records::offset_tombstone);
         let records = records.chain(groups.iter().flat_map(DeletedGroup::tombstones)).collect();
         self.deleted.insert(write, groups);
-        self.context.write(records, InFlight { replies, offsets, ..InFlight::default() });
+        self.context.write(records, InFlightWrite { replies, offsets, ..InFlightWrite::default() });
     }
 }
 
@@ -225,7 +225,7 @@ fn retention_start_ms(group: &Group, topic: &str, committed_ms: i64) -> Option<i
         // The group never had members, so retention starts at the commit.
         _ if group.protocol_type.is_none() => Some(committed_ms),
         State::Empty => Some(group.state_timestamp_ms.unwrap_or(committed_ms)),
-        State::Stable if group.is_consumer_group() => Some(committed_ms),
+        State::Stable if group.has_consumer_protocol_type() => Some(committed_ms),
         _ => None,
     }
 }

@@ -133,7 +133,7 @@ impl Group {
         self.leader.clone().unwrap_or_default()
     }
 
-    pub(crate) fn is_consumer_group(&self) -> bool {
+    pub(crate) fn has_consumer_protocol_type(&self) -> bool {
         self.protocol_type.as_deref() == Some(CONSUMER)
     }
 
@@ -142,7 +142,7 @@ impl Group {
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
         match &self.subscribed_topics {
             Some(topics) => topics.contains(topic),
-            None => self.is_consumer_group(),
+            None => self.has_consumer_protocol_type(),
         }
     }
 
@@ -155,7 +155,7 @@ impl Group {
         self.joined == self.members.len() && self.pending_members.is_empty()
     }
 
-    pub(crate) fn joined(&self) -> usize {
+    pub(crate) fn joined_count(&self) -> usize {
         self.joined
     }
 
@@ -172,7 +172,7 @@ impl Group {
     }
 
     /// Selects, among the protocols that all members support, the one that most members prefer.
-    pub(crate) fn vote(&self) -> Option<Name> {
+    pub(crate) fn select_protocol(&self) -> Option<Name> {
         let is_candidate = |name: &Name| self.protocol_counts[name] == self.members.len();
         let mut votes: BTreeMap<&Name, usize> = BTreeMap::new();
         for member in self.members.values() {
@@ -401,7 +401,7 @@ impl Group {
 impl Group {
     /// Asserts the group's invariants, which must hold after every event, for any sequence of
     /// requests.
-    pub(crate) fn check(&self) {
+    pub(crate) fn check_invariants(&self) {
         let members = self.members.values();
         assert_eq!(self.joined, members.clone().filter(|member| member.join.is_some()).count());
         assert_eq!(self.leader.is_some(), !self.members.is_empty(), "who has members has a leader");
@@ -422,6 +422,9 @@ impl Group {
             assert!(holds, "{:?} may not wait so while {:?}", member, self.state);
         }
         assert!(self.initial_delay.is_none() || self.state == State::PreparingRebalance);
-        assert!(self.members.is_empty() || self.vote().is_some(), "members share a protocol");
+        assert!(
+            self.members.is_empty() || self.select_protocol().is_some(),
+            "members share a protocol"
+        );
     }
 }

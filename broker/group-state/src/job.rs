@@ -12,11 +12,11 @@ pub(crate) type JobId = u64;
 pub struct Job {
     pub(crate) id: JobId,
     pub(crate) group_id: Name,
-    pub(crate) input: Input,
+    pub(crate) input: JobInput,
 }
 
 #[derive(Debug, PartialEq)]
-pub(crate) enum Input {
+pub(crate) enum JobInput {
     Assign { epoch: i32, assignor: Assignor, spec: GroupSpec },
     Resolve { pattern: Name, search: TopicSearch },
 }
@@ -25,11 +25,11 @@ pub(crate) enum Input {
 pub struct JobResult {
     pub(crate) id: JobId,
     pub(crate) group_id: Name,
-    pub(crate) output: Output,
+    pub(crate) output: JobOutput,
 }
 
 #[derive(Debug)]
-pub(crate) enum Output {
+pub(crate) enum JobOutput {
     Assigned { epoch: i32, targets: Vec<(Name, Partitions)> },
     Resolved { pattern: Name, topics: Option<TopicNames> },
 }
@@ -38,17 +38,20 @@ impl Job {
     pub fn run(self) -> JobResult {
         let Self { id, group_id, input } = self;
         let output = match input {
-            Input::Assign { epoch, assignor, spec } => {
-                Output::Assigned { epoch, targets: assignor.assign(&spec) }
+            JobInput::Assign { epoch, assignor, spec } => {
+                JobOutput::Assigned { epoch, targets: assignor.assign(&spec) }
             }
-            Input::Resolve { pattern, search } => {
+            JobInput::Resolve { pattern, search } => {
                 // Log a pattern that fails to compile. Requests are validated, but a record that
                 // Kafka wrote can hold a pattern that exceeds Janus's limits.
                 let compiled = TopicPattern::compile(&pattern).inspect_err(|error| {
                     let error = error.to_string();
                     tracing::warn!(group = &*group_id, error, "cannot refresh a subscription");
                 });
-                Output::Resolved { pattern, topics: compiled.ok().map(|it| search.0(&it).into()) }
+                JobOutput::Resolved {
+                    pattern,
+                    topics: compiled.ok().map(|it| search.0(&it).into()),
+                }
             }
         };
         JobResult { id, group_id, output }

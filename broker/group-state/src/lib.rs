@@ -75,9 +75,11 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 pub use self::coordinator::{Coordinator, Gauges};
-pub use ::coordinator_state::{Moment, Record, ReplyToken, Shard, Write, WriteError, WriteId};
+pub use ::coordinator_state::{
+    EventContext, Record, ReplyToken, Shard, Write, WriteError, WriteId,
+};
 pub use assignor::Assignor;
-pub use config::{Bounded, Config, ConsumerConfig, GroupConfigError};
+pub use config::{BoundedSetting, Config, ConsumerConfig, GroupConfigError};
 pub use group::State;
 pub use job::{Job, JobResult};
 pub use pattern::{PatternError, TopicPattern, TopicSearch};

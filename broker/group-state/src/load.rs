@@ -3,25 +3,25 @@
 
 use std::collections::BTreeSet;
 
-use coordinator_state::Replayed;
+use coordinator_state::ReplayedRecord;
 use mutants::Mutant;
 use tracing::{debug, warn};
 
-use crate::consumer::{self, Change, ConsumerGroup, Origin};
+use crate::consumer::{self, Change, ConsumerGroup, RollbackState};
 use crate::coordinator::Coordinator;
 use crate::group::{Group, State};
 use crate::member::Member;
 use crate::records::{self, Entry, GroupMetadata, RecordError};
 use crate::request::Protocol;
 use crate::timers::Timer;
-use crate::{Moment, Name, WriteId, subscription};
+use crate::{EventContext, Name, WriteId, subscription};
 
 /// The write id given to replayed records. It sorts before the ids of all new writes.
 const REPLAYED: WriteId = WriteId(0);
 
 impl Coordinator {
     /// Replays one record. The records of share groups and streams groups are skipped.
-    pub(crate) fn restore(&mut self, record: Replayed<'_>) -> Result<(), RecordError> {
+    pub(crate) fn restore(&mut self, record: ReplayedRecord<'_>) -> Result<(), RecordError> {
         match records::decode(record.key, record.value)? {
             Some(Entry::Offset(key, value)) => {
                 if value.is_some() {
@@ -37,7 +37,7 @@ impl Coordinator {
             }
             Some(Entry::Group(group_id, Some(metadata))) => {
                 self.consumer_groups.remove(&group_id);
-                self.groups.insert(group_id.clone(), restored(&group_id, metadata));
+                self.groups.insert(group_id.clone(), group_from_metadata(&group_id, metadata));
             }
             Some(Entry::Group(group_id, None)) => drop(self.groups.remove(&group_id)),
             None => {
@@ -59,7 +59,7 @@ impl Coordinator {
             self.groups.remove(&id);
             let group = self.consumer_groups.entry(id);
             group
-                .or_insert_with_key(|id| ConsumerGroup::new(id.clone(), Origin::Stored))
+                .or_insert_with_key(|id| ConsumerGroup::new(id.clone(), RollbackState::Stored))
                 .state
                 .apply(change);
         }
@@ -72,7 +72,7 @@ impl Coordinator {
 
     /// Starts a full session timeout for every member, and deletes the offsets of topics that were
     /// deleted before this coordinator was loaded.
-    pub(crate) fn finish_loading(&mut self, moment: &Moment<'_>) {
+    pub(crate) fn finish_loading(&mut self, event_context: &EventContext<'_>) {
         // Create an empty group for offsets whose group does not exist. This preserves the offsets
         // of a group that Kafka converted to a group type that Janus does not support.
         for group_id in self.offsets.group_ids() {
@@ -85,7 +85,7 @@ impl Coordinator {
             "loaded a shard of the coordinator"
         );
         for group in consumer_groups.values_mut() {
-            group.loaded(context, moment.cluster);
+            group.on_loaded(context, event_context.cluster);
         }
         for group in groups.values_mut() {
             group.resume(context);
@@ -96,13 +96,13 @@ impl Coordinator {
         }
         let interval_ms = context.config.offsets_retention_check_interval_ms;
         context.schedule(Timer::OffsetExpiry, interval_ms);
-        offsets.assign_topic_ids(&|name| moment.cluster.topic(name).map(|it| it.id));
-        self.delete_offsets_of_deleted_topics(moment.cluster);
+        offsets.assign_topic_ids(&|name| event_context.cluster.topic(name).map(|it| it.id));
+        self.delete_offsets_of_deleted_topics(event_context.cluster);
     }
 }
 
 /// Rebuilds a group from its record, which stores only the selected protocol of each member.
-fn restored(group_id: &Name, metadata: GroupMetadata) -> Group {
+fn group_from_metadata(group_id: &Name, metadata: GroupMetadata) -> Group {
     let mut group = Group::new(group_id.clone(), 0);
     group.state_timestamp_ms = metadata.state_timestamp_ms;
     group.generation_id = metadata.generation_id;

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use tracing::info;
 
-use crate::context::{Context, InFlight, Outcome, Replacement};
+use crate::context::{Context, DeferredTransition, InFlightWrite, StaticMemberReplacement};
 use crate::group::{Group, State};
 use crate::member::Member;
-use crate::reply::{GroupError, JoinReply, LeftMember, Reply, Synced};
+use crate::reply::{GroupError, JoinReply, MemberLeaveResult, Reply, SyncSuccess};
 use crate::request::{Heartbeat, Join, LeavingMember, Protocol, Sync};
 use crate::{Name, ReplyToken, records, subscription};
 
@@ -39,7 +39,7 @@ impl Group {
             self.join_new(context, join, token);
         } else if self.pending_members.contains(&join.member_id) && join.group_instance_id.is_none()
         {
-            self.add(context, join.member_id.clone(), join, token);
+            self.add_member(context, join.member_id.clone(), join, token);
         } else if let Err(error) =
             self.validate_member(&join.member_id, join.group_instance_id.as_deref())
         {
@@ -58,7 +58,7 @@ impl Group {
             State::Empty | State::Dead => true,
             State::PreparingRebalance => {
                 let member = self.members.get(member_id);
-                member.is_some_and(|member| member.join.is_some()) || self.joined() < size_max
+                member.is_some_and(|member| member.join.is_some()) || self.joined_count() < size_max
             }
             State::CompletingRebalance | State::Stable => {
                 self.members.contains_key(member_id) || self.members.len() < size_max
@@ -74,7 +74,7 @@ impl Group {
         }
         let is_static = join.group_instance_id.is_some();
         if is_static || join.api_version < MEMBER_ID_REQUIRED_VERSION {
-            return self.add(context, member_id, join, token);
+            return self.add_member(context, member_id, join, token);
         }
         // A new member stays pending until it rejoins with its id. Otherwise a client that times
         // out and retries would leave an orphaned member behind each time.
@@ -89,7 +89,13 @@ impl Group {
         context.reply(token, Reply::Join(JoinReply::failed(member_id, error)));
     }
 
-    fn add(&mut self, context: &mut Context, member_id: Name, join: Join, token: ReplyToken) {
+    fn add_member(
+        &mut self,
+        context: &mut Context,
+        member_id: Name,
+        join: Join,
+        token: ReplyToken,
+    ) {
         if let Some(initial) = &mut self.initial_delay {
             initial.member_added = true;
         }
@@ -108,7 +114,7 @@ impl Group {
         };
         self.insert(member, &join.protocol_type);
         self.schedule_session(context, &member_id, context.config.new_member_join_timeout_ms);
-        let reason = reason("a member joined", join.reason.as_ref());
+        let reason = rebalance_reason("a member joined", join.reason.as_ref());
         self.rebalance_or_complete(context, &reason);
     }
 
@@ -138,7 +144,7 @@ impl Group {
             return context.reply(token, Reply::Join(reply));
         }
         self.update_and_park_join(context, &join.member_id, &join.protocols, &join, token);
-        let reason = reason("a member rejoined", join.reason.as_ref());
+        let reason = rebalance_reason("a member rejoined", join.reason.as_ref());
         self.rebalance_or_complete(context, &reason);
     }
 
@@ -166,19 +172,21 @@ impl Group {
             // Start another rebalance: the leader may be assigning partitions to the old member id,
             // so the new id would receive none.
             State::CompletingRebalance => {
-                let reason = reason("a static member rejoined", join.reason.as_ref());
+                let reason = rebalance_reason("a static member rejoined", join.reason.as_ref());
                 self.prepare_rebalance(context, &reason);
             }
             State::Stable
-                if subscription::differs(self, &predecessor, &self.members[&member_id]) =>
+                if subscription::topics_differ(self, &predecessor, &self.members[&member_id]) =>
             {
-                let reason =
-                    reason("a static member changed its subscription", join.reason.as_ref());
+                let reason = rebalance_reason(
+                    "a static member changed its subscription",
+                    join.reason.as_ref(),
+                );
                 self.prepare_rebalance(context, &reason);
             }
-            State::Stable if self.vote() == self.protocol_name => {
+            State::Stable if self.select_protocol() == self.protocol_name => {
                 self.subscribed_topics = subscription::topics(self);
-                let replacement = Replacement {
+                let replacement = StaticMemberReplacement {
                     group_id: self.id.clone(),
                     generation_id: self.generation_id,
                     predecessor,
@@ -191,12 +199,14 @@ impl Group {
                 let assignments =
                     assignments.map(|member| (member.id.clone(), member.assignment.clone()));
                 let record = records::group_metadata(self, &assignments.collect());
-                let outcome = Some(Outcome::Replaced(replacement));
-                context.write(vec![record], InFlight { outcome, ..InFlight::default() });
+                let outcome = Some(DeferredTransition::Replaced(replacement));
+                context.write(vec![record], InFlightWrite { outcome, ..InFlightWrite::default() });
             }
             State::Stable => {
-                let reason =
-                    reason("a static member changed the selected protocol", join.reason.as_ref());
+                let reason = rebalance_reason(
+                    "a static member changed the selected protocol",
+                    join.reason.as_ref(),
+                );
                 self.prepare_rebalance(context, &reason);
             }
             State::PreparingRebalance | State::Empty | State::Dead => {
@@ -228,7 +238,7 @@ impl Group {
             context.timers.cancel(&timer);
         }
         if self.state == State::Stable {
-            let synced = Synced {
+            let synced = SyncSuccess {
                 protocol_type: self.protocol_type.clone(),
                 protocol_name: self.protocol_name.clone(),
                 assignment: self.members[&sync.member_id].assignment.clone(),
@@ -268,8 +278,8 @@ impl Group {
         let record = records::group_metadata(self, &assignments);
         let group_id = self.id.clone();
         let generation_id = self.generation_id;
-        let outcome = Some(Outcome::Assigned { group_id, generation_id, assignments });
-        context.write(vec![record], InFlight { outcome, ..InFlight::default() });
+        let outcome = Some(DeferredTransition::Assigned { group_id, generation_id, assignments });
+        context.write(vec![record], InFlightWrite { outcome, ..InFlightWrite::default() });
         self.is_assigning = true;
     }
 
@@ -295,10 +305,10 @@ impl Group {
         &mut self,
         context: &mut Context,
         members: &[LeavingMember],
-    ) -> Vec<LeftMember> {
-        let left: Vec<LeftMember> = members
+    ) -> Vec<MemberLeaveResult> {
+        let left: Vec<MemberLeaveResult> = members
             .iter()
-            .map(|leaving| LeftMember::new(leaving, self.leave_one(context, leaving)))
+            .map(|leaving| MemberLeaveResult::new(leaving, self.leave_one(context, leaving)))
             .collect();
         if left.iter().any(|member| member.result.is_ok()) && self.state != State::Empty {
             self.rebalance_or_complete(context, "members left");
@@ -330,6 +340,6 @@ impl Group {
 }
 
 /// Formats the reason for a rebalance, including the client's own reason (KIP-800).
-fn reason(what: &str, client_reason: Option<&Name>) -> String {
+fn rebalance_reason(what: &str, client_reason: Option<&Name>) -> String {
     format!("{what}; client reason: {}", client_reason.map_or("not provided", |reason| &**reason))
 }

@@ -1,16 +1,16 @@
 //! Commits offsets, inside or outside a transaction, and fetches them.
 
-use coordinator_state::{Batch, Cluster, Marker};
+use coordinator_state::{BatchKind, Cluster, Marker};
 use mutants::Mutant;
 
 use crate::consumer::RejectedPartitions;
-use crate::context::InFlight;
+use crate::context::InFlightWrite;
 use crate::coordinator::Coordinator;
 use crate::group::State;
 use crate::offsets::{CommittedOffset, OffsetKey, is_same_topic};
 use crate::reply::{FetchedOffset, GroupError, PartitionResult, Reply};
 use crate::request::{CommitOffsets, CommitPartition, FetchOffsets, Request};
-use crate::{Moment, ReplyToken, TopicPartitions, records};
+use crate::{EventContext, ReplyToken, TopicPartitions, records};
 
 /// The first OffsetCommit version in which a commit to an unknown group fails with
 /// GROUP_ID_NOT_FOUND.
@@ -21,9 +21,9 @@ impl Coordinator {
         &mut self,
         commit: CommitOffsets,
         token: ReplyToken,
-        moment: &Moment<'_>,
+        event_context: &EventContext<'_>,
     ) {
-        let rejected = match self.validate_commit(&commit, moment.cluster) {
+        let rejected = match self.validate_commit(&commit, event_context.cluster) {
             Ok(rejected) => rejected,
             Err(error) => {
                 let reply = Request::CommitOffsets(commit).reject(error);
@@ -46,7 +46,7 @@ impl Coordinator {
         for topic in &commit.topics {
             // Compare topic ids, so that a commit for a topic that was deleted and recreated since
             // the request arrived cannot overwrite an offset of the new topic.
-            let topic_exists = moment
+            let topic_exists = event_context
                 .cluster
                 .topic(&topic.topic)
                 .is_some_and(|it| is_same_topic(it.id, topic.topic_id));
@@ -93,7 +93,7 @@ impl Coordinator {
         let transaction = commit.producer_id().map(|_| commit.batch);
         self.context.write(
             records,
-            InFlight { replies, offsets: keys, transaction, ..InFlight::default() },
+            InFlightWrite { replies, offsets: keys, transaction, ..InFlightWrite::default() },
         );
     }
 
@@ -101,8 +101,9 @@ impl Coordinator {
     /// its groups does not matter.
     pub(crate) fn write_marker(&mut self, marker: Marker, token: ReplyToken) {
         let replies = vec![(token, Reply::WriteMarker(Ok(())))];
-        let transaction = Some(Batch::Marker(marker));
-        self.context.write(Vec::new(), InFlight { replies, transaction, ..InFlight::default() });
+        let transaction = Some(BatchKind::Marker(marker));
+        self.context
+            .write(Vec::new(), InFlightWrite { replies, transaction, ..InFlightWrite::default() });
     }
 
     fn validate_commit(
@@ -135,7 +136,7 @@ impl Coordinator {
         if is_simple && group.state == State::Empty {
             return Ok(());
         }
-        if commit.names_no_member() {
+        if commit.has_no_member_identity() {
             // Accept a transactional commit without a member id, because TxnOffsetCommit has no
             // such field before version 3.
             return if is_transactional { Ok(()) } else { Err(GroupError::UnknownMemberId) };
@@ -173,7 +174,7 @@ impl Coordinator {
             return self.context.reply(token, Reply::FetchOffsets(Err(error)));
         }
         match self.offsets.last_write(&fetch.group_id) {
-            Some(write) if fetch.require_stable => self.context.fetch_after(write, token, fetch),
+            Some(write) if fetch.require_stable => self.context.defer_fetch(write, token, fetch),
             _ => {
                 let reply = self.committed_offsets(&fetch);
                 self.context.reply(token, reply);
@@ -209,7 +210,7 @@ impl Coordinator {
         topic.map(|&partition| {
             let found = self.offsets.committed(group_id, &topic.topic, partition);
             match found.filter(|it| is_known && is_same_topic(it.topic_id, topic.topic_id)) {
-                Some(found) => fetched(partition, found),
+                Some(found) => fetched_offset(partition, found),
                 None => no_offset(partition),
             }
         })
@@ -217,8 +218,8 @@ impl Coordinator {
 
     fn fetch_all(&self, group_id: &str) -> Vec<TopicPartitions<FetchedOffset>> {
         let mut topics: Vec<TopicPartitions<FetchedOffset>> = Vec::new();
-        for (topic, partition, found) in self.offsets.committed_of(group_id) {
-            let found_offset = fetched(partition, found);
+        for (topic, partition, found) in self.offsets.committed_by_group(group_id) {
+            let found_offset = fetched_offset(partition, found);
             let is_same = |last: &&mut TopicPartitions<_>| {
                 last.topic == *topic && last.topic_id == found.topic_id
             };
@@ -235,7 +236,7 @@ impl Coordinator {
     }
 }
 
-fn fetched(partition: i32, found: &CommittedOffset) -> FetchedOffset {
+fn fetched_offset(partition: i32, found: &CommittedOffset) -> FetchedOffset {
     FetchedOffset {
         partition,
         offset: found.offset,

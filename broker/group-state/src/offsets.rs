@@ -12,7 +12,7 @@ use mutants::Mutant;
 use uuid::Uuid;
 
 use crate::{Name, WriteId};
-use pending::Pending;
+use pending::PendingCommit;
 
 /// A group's committed offset for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,15 +51,15 @@ type Partitions<V> = BTreeMap<i32, V>;
 struct OffsetMap<V>(BTreeMap<Name, BTreeMap<Name, Partitions<V>>>);
 
 /// A group's unreplicated offset commits for one partition, in log order. `None` is a tombstone.
-type Staged = Vec<(WriteId, Option<CommittedOffset>)>;
+type StagedCommits = Vec<(WriteId, Option<CommittedOffset>)>;
 
 /// The offsets of all groups of one `__consumer_offsets` partition: committed, awaiting replication
 /// (staged), or in an open transaction.
 #[derive(Debug)]
 pub(crate) struct Offsets {
     committed: OffsetMap<CommittedOffset>,
-    staged: OffsetMap<Staged>,
-    pending: OffsetMap<Vec<Pending>>,
+    staged: OffsetMap<StagedCommits>,
+    pending: OffsetMap<Vec<PendingCommit>>,
     /// By producer id, the group and partition of each replicated offset commit in the producer's
     /// open transaction.
     transactions: BTreeMap<i64, BTreeSet<OffsetKey>>,
@@ -137,7 +137,7 @@ impl Offsets {
     }
 
     /// A group's replicated offset commits, by topic and partition.
-    pub(crate) fn committed_of(
+    pub(crate) fn committed_by_group(
         &self,
         group_id: &str,
     ) -> impl Iterator<Item = (&Name, i32, &CommittedOffset)> {
@@ -256,9 +256,10 @@ impl Offsets {
         self.discard_pending(write, key);
     }
 
-    fn unstage(&mut self, key: &OffsetKey, is_done: impl Fn(WriteId) -> bool) -> Staged {
-        let Some(staged) = self.staged.remove(key) else { return Staged::new() };
-        let (done, rest): (Staged, Staged) = staged.into_iter().partition(|(id, _)| is_done(*id));
+    fn unstage(&mut self, key: &OffsetKey, is_done: impl Fn(WriteId) -> bool) -> StagedCommits {
+        let Some(staged) = self.staged.remove(key) else { return StagedCommits::new() };
+        let (done, rest): (StagedCommits, StagedCommits) =
+            staged.into_iter().partition(|(id, _)| is_done(*id));
         if !rest.is_empty() {
             *self.staged.entry(key).or_default() = rest;
         }

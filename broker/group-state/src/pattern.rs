@@ -20,12 +20,12 @@ pub struct TopicPattern(Regex);
 pub enum PatternError {
     #[error("the regular expression has {0} bytes, but the limit is {PATTERN_BYTES_MAX}")]
     TooLong(usize),
-    #[error("the subscription is not a valid RE2 regular expression: {}", reason(.0))]
+    #[error("the subscription is not a valid RE2 regular expression: {}", error_summary(.0))]
     Invalid(#[from] regex::Error),
 }
 
 /// Returns the last line of the error message. The other lines repeat the whole pattern.
-fn reason(error: &regex::Error) -> String {
+fn error_summary(error: &regex::Error) -> String {
     error.to_string().lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned()
 }
 

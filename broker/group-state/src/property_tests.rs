@@ -82,7 +82,7 @@ enum Action {
     Commit { partition: i32 },
 }
 
-fn act() -> impl Strategy<Value = Action> {
+fn action_strategy() -> impl Strategy<Value = Action> {
     prop_oneof![
         6 => (1..8_u8).prop_map(|protocols| Action::Rejoin { protocols }),
         6 => Just(Action::Sync),
@@ -104,7 +104,7 @@ fn event() -> impl Strategy<Value = Event> {
             }
         ),
         8 => group.clone().prop_map(|group| Event::RebalanceAll { group }),
-        40 => (0..100_usize, act()).prop_map(|(choice, act)| Event::Member { choice, act }),
+        40 => (0..100_usize, action_strategy()).prop_map(|(choice, act)| Event::Member { choice, act }),
         6 => (group.clone(), partition.clone(), option::of(0..900_000_i64)).prop_map(
             |(group, partition, retention_ms)| Event::CommitSimple {
                 group, partition, retention_ms
@@ -149,7 +149,7 @@ proptest! {
                 continue;
             }
             world.step(event);
-            world.write_all();
+            world.complete_all_writes();
             world.check_replay();
         }
     }

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use tracing::{debug, info, warn};
 
-use crate::context::{Context, InFlight, Replacement};
+use crate::context::{Context, InFlightWrite, StaticMemberReplacement};
 use crate::group::{Group, InitialDelay, State};
-use crate::reply::{GroupError, JoinReply, Joined, JoinedMember, Reply, Synced};
+use crate::reply::{GroupError, JoinReply, JoinSuccess, JoinedMember, Reply, SyncSuccess};
 use crate::timers::Timer;
 use crate::{Name, records, subscription};
 
@@ -36,7 +36,7 @@ impl Group {
         context.timers.cancel(&Timer::Sync { group_id: self.id.clone() });
 
         let is_initial = self.state == State::Empty;
-        self.enter(context, State::PreparingRebalance);
+        self.transition_to(context, State::PreparingRebalance);
         info!(group = &*self.id, generation = self.generation_id, reason, "preparing to rebalance");
         if is_initial {
             // Delay the first rebalance. Most groups start all their members at once, so this saves
@@ -100,23 +100,23 @@ impl Group {
 
         self.generation_id = self.generation_id.wrapping_add(1).max(0);
         self.pending_sync.clear();
-        self.protocol_name = self.vote();
+        self.protocol_name = self.select_protocol();
         self.subscribed_topics = subscription::topics(self);
         if self.members.is_empty() {
-            self.enter(context, State::Empty);
+            self.transition_to(context, State::Empty);
             info!(group = &*self.id, generation = self.generation_id, "the group is now empty");
             // Persist the empty group without waiting for the write. If the write is lost, the next
             // coordinator loads the previous generation's members, and their sessions expire.
             let record = records::group_metadata(self, &BTreeMap::new());
-            context.write(vec![record], InFlight::default());
+            context.write(vec![record], InFlightWrite::default());
         } else {
-            self.enter(context, State::CompletingRebalance);
-            self.announce_generation(context);
+            self.transition_to(context, State::CompletingRebalance);
+            self.send_join_responses(context);
         }
     }
 
     /// Sends the JoinGroup responses, and starts the timer within which all members must sync.
-    fn announce_generation(&mut self, context: &mut Context) {
+    fn send_join_responses(&mut self, context: &mut Context) {
         info!(
             group = &*self.id,
             generation = self.generation_id,
@@ -142,7 +142,7 @@ impl Group {
     /// Builds a member's JoinGroup response for the current generation.
     pub(crate) fn joined_reply(&self, member_id: &Name) -> JoinReply {
         let members = if self.is_leader(member_id) { self.joined_members() } else { Vec::new() };
-        let joined = Joined {
+        let joined = JoinSuccess {
             generation_id: self.generation_id,
             protocol_type: self.protocol_type.clone(),
             protocol_name: self.protocol_name.clone(),
@@ -196,7 +196,7 @@ impl Group {
     }
 
     /// Called when the write of the leader's assignment is replicated or has failed.
-    pub(crate) fn assigned(
+    pub(crate) fn on_assignment_written(
         &mut self,
         context: &mut Context,
         generation_id: i32,
@@ -213,7 +213,7 @@ impl Group {
                 for member in self.members.values_mut() {
                     member.assignment = assignments.remove(&member.id).unwrap_or_default();
                 }
-                self.enter(context, State::Stable);
+                self.transition_to(context, State::Stable);
                 self.send_assignments(context);
                 info!(group = &*self.id, generation = generation_id, "the group is stable");
             }
@@ -226,13 +226,14 @@ impl Group {
 
     /// Called when the write that stores a restarted static member's new member id is replicated or
     /// has failed.
-    pub(crate) fn replaced(
+    pub(crate) fn on_replacement_written(
         &mut self,
         context: &mut Context,
-        replacement: Replacement,
+        replacement: StaticMemberReplacement,
         result: Result<(), ReplaceError>,
     ) {
-        let Replacement { generation_id, member_id, token, predecessor, .. } = replacement;
+        let StaticMemberReplacement { generation_id, member_id, token, predecessor, .. } =
+            replacement;
         let waits = self.members.get(&member_id).is_some_and(|it| it.join == Some(token));
         if self.state != State::Stable || self.generation_id != generation_id || !waits {
             // A rebalance has started since the write began. Do not respond here, because the
@@ -277,7 +278,7 @@ impl Group {
     }
 
     /// Transitions to another state, and records the time.
-    pub(crate) fn enter(&mut self, context: &Context, state: State) {
+    pub(crate) fn transition_to(&mut self, context: &Context, state: State) {
         self.state = state;
         self.state_timestamp_ms = Some(context.wall_ms);
         self.initial_delay = None;
@@ -307,7 +308,7 @@ impl Group {
         let protocol_type = self.protocol_type.clone();
         let protocol_name = self.protocol_name.clone();
         self.complete_syncs(context, |assignment| {
-            Ok(Synced {
+            Ok(SyncSuccess {
                 protocol_type: protocol_type.clone(),
                 protocol_name: protocol_name.clone(),
                 assignment: assignment.clone(),
@@ -320,7 +321,7 @@ impl Group {
     fn complete_syncs(
         &mut self,
         context: &mut Context,
-        response: impl Fn(&Bytes) -> Result<Synced, GroupError>,
+        response: impl Fn(&Bytes) -> Result<SyncSuccess, GroupError>,
     ) {
         let mut responded = Vec::new();
         for member in self.members.values_mut() {

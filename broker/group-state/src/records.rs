@@ -110,20 +110,20 @@ pub(crate) fn new_group(group: &Group) -> Record {
 pub(crate) fn group_metadata(group: &Group, assignments: &BTreeMap<Name, Bytes>) -> Record {
     let protocol_name = group.protocol_name.clone().unwrap_or_default();
     let members = group.members.values().map(|member| MemberMetadata {
-        member_id: string(&member.id),
-        group_instance_id: member.group_instance_id.as_ref().map(string),
-        client_id: string(&member.client_id),
-        client_host: string(&member.client_host),
+        member_id: to_wire_string(&member.id),
+        group_instance_id: member.group_instance_id.as_ref().map(to_wire_string),
+        client_id: to_wire_string(&member.client_id),
+        client_host: to_wire_string(&member.client_host),
         rebalance_timeout: member.rebalance_timeout_ms,
         session_timeout: member.session_timeout_ms,
         subscription: member.metadata(&protocol_name),
         assignment: assignments.get(&member.id).cloned().unwrap_or_default(),
     });
     let body = GroupMetadataValue {
-        protocol_type: group.protocol_type.as_ref().map(string).unwrap_or_default(),
+        protocol_type: group.protocol_type.as_ref().map(to_wire_string).unwrap_or_default(),
         generation: group.generation_id,
-        protocol: group.protocol_name.as_ref().map(string),
-        leader: group.leader.as_ref().map(string),
+        protocol: group.protocol_name.as_ref().map(to_wire_string),
+        leader: group.leader.as_ref().map(to_wire_string),
         current_state_timestamp: group.state_timestamp_ms.unwrap_or(-1),
         members: members.collect(),
     };
@@ -141,14 +141,14 @@ pub(crate) fn decode(key: &Bytes, value: Option<&Bytes>) -> Result<Option<Entry>
     match read_key(key)? {
         OffsetsKey::OffsetCommit(key) => {
             let key = OffsetKey {
-                group_id: name(&key.group),
-                topic: name(&key.topic),
+                group_id: to_name(&key.group),
+                topic: to_name(&key.topic),
                 partition: key.partition,
             };
             Ok(Some(Entry::Offset(key, read(value)?.map(committed_offset))))
         }
         OffsetsKey::GroupMetadata(key) => {
-            Ok(Some(Entry::Group(name(&key.group), read(value)?.map(loaded_group))))
+            Ok(Some(Entry::Group(to_name(&key.group), read(value)?.map(loaded_group))))
         }
         _ => Ok(None),
     }
@@ -184,10 +184,10 @@ fn committed_offset(value: OffsetCommitValue) -> CommittedOffset {
 
 fn loaded_group(value: GroupMetadataValue) -> GroupMetadata {
     GroupMetadata {
-        protocol_type: name(&value.protocol_type),
+        protocol_type: to_name(&value.protocol_type),
         generation_id: value.generation,
-        protocol_name: value.protocol.as_ref().map(name),
-        leader: value.leader.as_ref().map(name),
+        protocol_name: value.protocol.as_ref().map(to_name),
+        leader: value.leader.as_ref().map(to_name),
         state_timestamp_ms: Some(value.current_state_timestamp).filter(|ms| *ms != -1),
         members: value.members.into_iter().map(loaded_member).collect(),
     }
@@ -195,10 +195,10 @@ fn loaded_group(value: GroupMetadataValue) -> GroupMetadata {
 
 fn loaded_member(member: MemberMetadata) -> LoadedMember {
     LoadedMember {
-        member_id: name(&member.member_id),
-        group_instance_id: member.group_instance_id.as_ref().map(name),
-        client_id: name(&member.client_id),
-        client_host: name(&member.client_host),
+        member_id: to_name(&member.member_id),
+        group_instance_id: member.group_instance_id.as_ref().map(to_name),
+        client_id: to_name(&member.client_id),
+        client_host: to_name(&member.client_host),
         // Version 0 has no rebalance timeout, so the session timeout is used.
         rebalance_timeout_ms: match member.rebalance_timeout {
             -1 => member.session_timeout,
@@ -213,15 +213,15 @@ fn loaded_member(member: MemberMetadata) -> LoadedMember {
 
 fn offset_key(key: &OffsetKey) -> Bytes {
     let key = OffsetCommitKey {
-        group: string(&key.group_id),
-        topic: string(&key.topic),
+        group: to_wire_string(&key.group_id),
+        topic: to_wire_string(&key.topic),
         partition: key.partition,
     };
     OffsetsKey::OffsetCommit(key).to_bytes().expect("names of admitted requests can be written")
 }
 
 fn group_key(group_id: &Name) -> Bytes {
-    let key = OffsetsKey::GroupMetadata(GroupMetadataKey { group: string(group_id) });
+    let key = OffsetsKey::GroupMetadata(GroupMetadataKey { group: to_wire_string(group_id) });
     key.to_bytes().expect("names of admitted requests can be written")
 }
 
@@ -229,10 +229,10 @@ pub(crate) fn encode<V: Data>(value: &V, version: i16) -> Bytes {
     value.to_versioned(version).expect("what admitted requests say can be written")
 }
 
-pub(crate) fn string(name: &Name) -> Str {
+pub(crate) fn to_wire_string(name: &Name) -> Str {
     Str::from(&**name)
 }
 
-pub(crate) fn name(string: &Str) -> Name {
+pub(crate) fn to_name(string: &Str) -> Name {
     Name::from(&**string)
 }

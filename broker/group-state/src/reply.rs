@@ -14,11 +14,11 @@ pub enum Reply {
     /// The new generation, or the error of the JoinGroup.
     Join(JoinReply),
     /// The member's assignment.
-    Sync(Result<Synced, GroupError>),
+    Sync(Result<SyncSuccess, GroupError>),
     /// Succeeds if the member is in the current generation and need not rejoin.
     Heartbeat(Result<(), GroupError>),
     /// The result of LeaveGroup for each member.
-    Leave(Result<Vec<LeftMember>, GroupError>),
+    Leave(Result<Vec<MemberLeaveResult>, GroupError>),
     /// The result of the offset commit for each partition.
     CommitOffsets(Vec<TopicPartitions<PartitionResult>>),
     /// The committed offsets.
@@ -55,12 +55,12 @@ pub struct JoinReply {
     /// The member's id. A new member also receives it with [`GroupError::MemberIdRequired`].
     pub member_id: Name,
     /// The generation that the member has joined.
-    pub result: Result<Joined, GroupError>,
+    pub result: Result<JoinSuccess, GroupError>,
 }
 
 /// The contents of a successful JoinGroup response.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Joined {
+pub struct JoinSuccess {
     /// The group's generation id, which every completed rebalance increments.
     pub generation_id: i32,
     /// The group's protocol type, such as `consumer`.
@@ -88,7 +88,7 @@ pub struct JoinedMember {
 
 /// The contents of a successful SyncGroup response.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Synced {
+pub struct SyncSuccess {
     /// The group's protocol type, such as `consumer`.
     pub protocol_type: Option<Name>,
     /// The protocol selected for the group. For consumers, this is the assignor's name.
@@ -97,9 +97,8 @@ pub struct Synced {
     pub assignment: Bytes,
 }
 
-/// The result of LeaveGroup for one member.
 #[derive(Clone, Debug, PartialEq)]
-pub struct LeftMember {
+pub struct MemberLeaveResult {
     /// The member id that the request named.
     pub member_id: Name,
     /// The `group.instance.id` that the request named, if any.
@@ -294,7 +293,7 @@ impl JoinReply {
     }
 }
 
-impl LeftMember {
+impl MemberLeaveResult {
     pub(crate) fn new(member: &LeavingMember, result: Result<(), GroupError>) -> Self {
         Self {
             member_id: member.member_id.clone(),

@@ -2,11 +2,11 @@
 //! protocol messages.
 
 use bytes::Bytes;
-use coordinator_state::{Batch, Marker};
+use coordinator_state::{BatchKind, Marker};
 use uuid::Uuid;
 
 use crate::pattern::TopicSearch;
-use crate::reply::{GroupError, JoinReply, LeftMember, PartitionResult, Reply};
+use crate::reply::{GroupError, JoinReply, MemberLeaveResult, PartitionResult, Reply};
 use crate::{Name, Partitions, TopicNames, TopicPartitions};
 
 /// The member epoch with which a consumer joins.
@@ -208,19 +208,19 @@ pub struct CommitOffsets {
     /// The request's version.
     pub api_version: i16,
     /// The kind of batch to write: transactional for TxnOffsetCommit, otherwise plain.
-    pub batch: Batch,
+    pub batch: BatchKind,
 }
 
 impl CommitOffsets {
     /// The producer whose transaction includes these offsets.
     pub(crate) fn producer_id(&self) -> Option<i64> {
         match self.batch {
-            Batch::Transactional { producer_id, .. } => Some(producer_id),
-            Batch::Plain | Batch::Marker(_) => None,
+            BatchKind::Transactional { producer_id, .. } => Some(producer_id),
+            BatchKind::Plain | BatchKind::Marker(_) => None,
         }
     }
 
-    pub(crate) fn names_no_member(&self) -> bool {
+    pub(crate) fn has_no_member_identity(&self) -> bool {
         self.generation_id < 0 && self.member_id.is_empty() && self.group_instance_id.is_none()
     }
 }
@@ -298,7 +298,8 @@ impl Request {
             // Kafka returns an error per member if the group is unknown, and a top-level error
             // otherwise.
             Self::Leave(leave) if error == GroupError::UnknownMemberId => {
-                let left = leave.members.iter().map(|member| LeftMember::new(member, Err(error)));
+                let left =
+                    leave.members.iter().map(|member| MemberLeaveResult::new(member, Err(error)));
                 Reply::Leave(Ok(left.collect()))
             }
             Self::Leave(_) => Reply::Leave(Err(error)),
@@ -335,7 +336,7 @@ impl Request {
 
     /// Returns the group id of a join, sync, heartbeat or leave request, and the id of the member
     /// whose session the request renews, if any. `None` for other requests.
-    pub(crate) fn membership(&self) -> Option<(&Name, Option<&Name>)> {
+    pub(crate) fn group_and_member_id(&self) -> Option<(&Name, Option<&Name>)> {
         match self {
             Self::Join(Join { group_id, member_id, .. })
             | Self::Sync(Sync { group_id, member_id, .. })

@@ -9,7 +9,7 @@ use crate::member::Member;
 
 /// The subscribed topics of all members; `None` if they cannot be determined (KIP-211).
 pub(crate) fn topics(group: &Group) -> Option<BTreeSet<Name>> {
-    if !group.is_consumer_group() {
+    if !group.has_consumer_protocol_type() {
         return None;
     }
     if group.members.is_empty() {
@@ -25,10 +25,10 @@ pub(crate) fn topics(group: &Group) -> Option<BTreeSet<Name>> {
 
 /// Whether two consumers subscribe to different topics. The rest of their metadata is ignored,
 /// because it changes with every restart.
-pub(crate) fn differs(group: &Group, old: &Member, new: &Member) -> bool {
+pub(crate) fn topics_differ(group: &Group, old: &Member, new: &Member) -> bool {
     let protocol_name = group.protocol_name.as_deref().unwrap_or_default();
     let topics = |member: &Member| parse(&member.metadata(protocol_name)).map(BTreeSet::from_iter);
-    group.is_consumer_group() && topics(old) != topics(new)
+    group.has_consumer_protocol_type() && topics(old) != topics(new)
 }
 
 /// Parses the start of a `ConsumerProtocolSubscription`. All versions begin with the version number

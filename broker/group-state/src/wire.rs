@@ -18,8 +18,10 @@ use kafka::messages::{
 use kafka::{ErrorCode, Str};
 use uuid::Uuid;
 
-use crate::records::{name, string};
-use crate::reply::{DescribedGroup, GroupError, JoinReply, LeftMember, ListedGroup, Synced};
+use crate::records::{to_name, to_wire_string};
+use crate::reply::{
+    DescribedGroup, GroupError, JoinReply, ListedGroup, MemberLeaveResult, SyncSuccess,
+};
 use crate::request::{Heartbeat, Join, Leave, LeavingMember, ListGroups, Protocol, Sync};
 use crate::{Name, State};
 
@@ -86,13 +88,13 @@ pub fn join(
     new_member_uuid: Uuid,
 ) -> Join {
     let protocols = request.protocols.iter().map(|protocol| Protocol {
-        name: name(&protocol.name),
+        name: to_name(&protocol.name),
         metadata: detached_copy(&protocol.metadata),
     });
     Join {
-        group_id: name(&request.group_id),
-        member_id: name(&request.member_id),
-        group_instance_id: request.group_instance_id.as_ref().map(name),
+        group_id: to_name(&request.group_id),
+        member_id: to_name(&request.member_id),
+        group_instance_id: request.group_instance_id.as_ref().map(to_name),
         client_id: Name::from(client.id),
         client_host: Name::from(client.host),
         new_member_uuid,
@@ -102,9 +104,9 @@ pub fn join(
             0 => request.session_timeout_ms,
             _ => request.rebalance_timeout_ms,
         },
-        protocol_type: name(&request.protocol_type),
+        protocol_type: to_name(&request.protocol_type),
         protocols: protocols.collect(),
-        reason: request.reason.as_ref().map(name),
+        reason: request.reason.as_ref().map(to_name),
         api_version,
     }
 }
@@ -112,24 +114,24 @@ pub fn join(
 /// Builds the JoinGroup response.
 pub fn join_response(reply: &JoinReply, api_version: i16) -> JoinGroupResponse {
     let mut response =
-        JoinGroupResponse { member_id: string(&reply.member_id), ..Default::default() };
+        JoinGroupResponse { member_id: to_wire_string(&reply.member_id), ..Default::default() };
     match &reply.result {
         Err(error) => {
-            response.error_code = code(Err(*error));
+            response.error_code = error_code_of(Err(*error));
             response.protocol_name = (api_version < 7).then(Str::new);
         }
         Ok(joined) => {
             response.generation_id = joined.generation_id;
-            response.protocol_type = joined.protocol_type.as_ref().map(string);
-            response.protocol_name = joined.protocol_name.as_ref().map(string);
+            response.protocol_type = joined.protocol_type.as_ref().map(to_wire_string);
+            response.protocol_name = joined.protocol_name.as_ref().map(to_wire_string);
             if api_version < 7 {
                 response.protocol_name.get_or_insert_default();
             }
-            response.leader = string(&joined.leader);
+            response.leader = to_wire_string(&joined.leader);
             response.skip_assignment = joined.skip_assignment;
             let members = joined.members.iter().map(|member| JoinGroupResponseMember {
-                member_id: string(&member.member_id),
-                group_instance_id: member.group_instance_id.as_ref().map(string),
+                member_id: to_wire_string(&member.member_id),
+                group_instance_id: member.group_instance_id.as_ref().map(to_wire_string),
                 metadata: member.metadata.clone(),
             });
             response.members = members.collect();
@@ -142,26 +144,30 @@ pub fn join_response(reply: &JoinReply, api_version: i16) -> JoinGroupResponse {
 pub fn sync(request: &SyncGroupRequest, api_version: i16) -> Sync {
     let assignments = request.assignments.iter();
     Sync {
-        group_id: name(&request.group_id),
+        group_id: to_name(&request.group_id),
         generation_id: request.generation_id,
-        member_id: name(&request.member_id),
-        group_instance_id: request.group_instance_id.as_ref().map(name),
-        protocol_type: request.protocol_type.as_ref().map(name),
-        protocol_name: request.protocol_name.as_ref().map(name),
+        member_id: to_name(&request.member_id),
+        group_instance_id: request.group_instance_id.as_ref().map(to_name),
+        protocol_type: request.protocol_type.as_ref().map(to_name),
+        protocol_name: request.protocol_name.as_ref().map(to_name),
         assignments: assignments
-            .map(|assignment| (name(&assignment.member_id), detached_copy(&assignment.assignment)))
+            .map(|assignment| {
+                (to_name(&assignment.member_id), detached_copy(&assignment.assignment))
+            })
             .collect(),
         api_version,
     }
 }
 
 /// Builds the SyncGroup response.
-pub fn sync_response(reply: &Result<Synced, GroupError>) -> SyncGroupResponse {
+pub fn sync_response(reply: &Result<SyncSuccess, GroupError>) -> SyncGroupResponse {
     match reply {
-        Err(error) => SyncGroupResponse { error_code: code(Err(*error)), ..Default::default() },
+        Err(error) => {
+            SyncGroupResponse { error_code: error_code_of(Err(*error)), ..Default::default() }
+        }
         Ok(synced) => SyncGroupResponse {
-            protocol_type: synced.protocol_type.as_ref().map(string),
-            protocol_name: synced.protocol_name.as_ref().map(string),
+            protocol_type: synced.protocol_type.as_ref().map(to_wire_string),
+            protocol_name: synced.protocol_name.as_ref().map(to_wire_string),
             assignment: synced.assignment.clone(),
             ..Default::default()
         },
@@ -171,54 +177,54 @@ pub fn sync_response(reply: &Result<Synced, GroupError>) -> SyncGroupResponse {
 /// Converts a Heartbeat request.
 pub fn heartbeat(request: &HeartbeatRequest) -> Heartbeat {
     Heartbeat {
-        group_id: name(&request.group_id),
+        group_id: to_name(&request.group_id),
         generation_id: request.generation_id,
-        member_id: name(&request.member_id),
-        group_instance_id: request.group_instance_id.as_ref().map(name),
+        member_id: to_name(&request.member_id),
+        group_instance_id: request.group_instance_id.as_ref().map(to_name),
     }
 }
 
 /// Builds the Heartbeat response.
 pub fn heartbeat_response(reply: Result<(), GroupError>) -> HeartbeatResponse {
-    HeartbeatResponse { error_code: code(reply), ..Default::default() }
+    HeartbeatResponse { error_code: error_code_of(reply), ..Default::default() }
 }
 
 /// Converts a LeaveGroup request. Versions 0 to 2 name a single member.
 pub fn leave(request: &LeaveGroupRequest, api_version: i16) -> Leave {
     let members = match api_version {
         ..=2 => vec![LeavingMember {
-            member_id: name(&request.member_id),
+            member_id: to_name(&request.member_id),
             group_instance_id: None,
             reason: None,
         }],
         _ => {
             let members = request.members.iter().map(|member| LeavingMember {
-                member_id: name(&member.member_id),
-                group_instance_id: member.group_instance_id.as_ref().map(name),
-                reason: member.reason.as_ref().map(name),
+                member_id: to_name(&member.member_id),
+                group_instance_id: member.group_instance_id.as_ref().map(to_name),
+                reason: member.reason.as_ref().map(to_name),
             });
             members.collect()
         }
     };
-    Leave { group_id: name(&request.group_id), members }
+    Leave { group_id: to_name(&request.group_id), members }
 }
 
 /// Builds the LeaveGroup response.
 pub fn leave_response(
-    reply: &Result<Vec<LeftMember>, GroupError>,
+    reply: &Result<Vec<MemberLeaveResult>, GroupError>,
     api_version: i16,
 ) -> LeaveGroupResponse {
     let mut response = LeaveGroupResponse::default();
     match reply {
-        Err(error) => response.error_code = code(Err(*error)),
+        Err(error) => response.error_code = error_code_of(Err(*error)),
         Ok(members) if api_version <= 2 => {
-            response.error_code = members.first().map_or(0, |member| code(member.result));
+            response.error_code = members.first().map_or(0, |member| error_code_of(member.result));
         }
         Ok(members) => {
             let members = members.iter().map(|member| MemberResponse {
-                member_id: string(&member.member_id),
-                group_instance_id: member.group_instance_id.as_ref().map(string),
-                error_code: code(member.result),
+                member_id: to_wire_string(&member.member_id),
+                group_instance_id: member.group_instance_id.as_ref().map(to_wire_string),
+                error_code: error_code_of(member.result),
             });
             response.members = members.collect();
         }
@@ -231,7 +237,10 @@ pub fn deleted_group(
     group_id: &Name,
     result: Result<(), GroupError>,
 ) -> delete_groups::DeletableGroupResult {
-    delete_groups::DeletableGroupResult { group_id: string(group_id), error_code: code(result) }
+    delete_groups::DeletableGroupResult {
+        group_id: to_wire_string(group_id),
+        error_code: error_code_of(result),
+    }
 }
 
 /// Builds one group of the DescribeGroups response. The broker adds the authorized operations.
@@ -239,24 +248,26 @@ pub fn described_group(
     group_id: &Name,
     result: &Result<DescribedGroup, GroupError>,
 ) -> describe_groups::DescribedGroup {
-    let mut response =
-        describe_groups::DescribedGroup { group_id: string(group_id), ..Default::default() };
+    let mut response = describe_groups::DescribedGroup {
+        group_id: to_wire_string(group_id),
+        ..Default::default()
+    };
     match result {
         Err(error @ (GroupError::GroupIdNotFound | GroupError::NotAClassicGroup)) => {
-            response.error_code = code(Err(*error));
+            response.error_code = error_code_of(Err(*error));
             response.error_message = Some(error_message(group_id, *error));
             response.group_state = Str::from_static(State::Dead.as_str());
         }
-        Err(error) => response.error_code = code(Err(*error)),
+        Err(error) => response.error_code = error_code_of(Err(*error)),
         Ok(group) => {
             response.group_state = Str::from_static(group.state);
-            response.protocol_type = string(&group.protocol_type);
-            response.protocol_data = string(&group.protocol_name);
+            response.protocol_type = to_wire_string(&group.protocol_type);
+            response.protocol_data = to_wire_string(&group.protocol_name);
             let members = group.members.iter().map(|member| DescribedGroupMember {
-                member_id: string(&member.member_id),
-                group_instance_id: member.group_instance_id.as_ref().map(string),
-                client_id: string(&member.client_id),
-                client_host: string(&member.client_host),
+                member_id: to_wire_string(&member.member_id),
+                group_instance_id: member.group_instance_id.as_ref().map(to_wire_string),
+                client_id: to_wire_string(&member.client_id),
+                client_host: to_wire_string(&member.client_host),
                 member_metadata: member.metadata.clone(),
                 member_assignment: member.assignment.clone(),
             });
@@ -269,23 +280,23 @@ pub fn described_group(
 /// The group ids of a DescribeGroups request. The broker routes each one to the coordinator of its
 /// `__consumer_offsets` partition.
 pub fn described_group_ids(request: &DescribeGroupsRequest) -> Vec<Name> {
-    request.groups.iter().map(name).collect()
+    request.groups.iter().map(to_name).collect()
 }
 
 /// Converts a ListGroups request. The broker sends the result to the coordinator of every
 /// `__consumer_offsets` partition that it leads.
 pub fn list_groups(request: &ListGroupsRequest) -> ListGroups {
     ListGroups {
-        states: request.states_filter.iter().map(name).collect(),
-        types: request.types_filter.iter().map(name).collect(),
+        states: request.states_filter.iter().map(to_name).collect(),
+        types: request.types_filter.iter().map(to_name).collect(),
     }
 }
 
 /// Builds the ListGroups response from all groups that this broker coordinates.
 pub fn list_groups_response(groups: &[ListedGroup]) -> ListGroupsResponse {
     let groups = groups.iter().map(|group| WireListedGroup {
-        group_id: string(&group.group_id),
-        protocol_type: string(&group.protocol_type),
+        group_id: to_wire_string(&group.group_id),
+        protocol_type: to_wire_string(&group.protocol_type),
         group_state: Str::from_static(group.state),
         group_type: Str::from_static(group.group_type),
     });
@@ -304,7 +315,7 @@ fn error_message(group_id: &Name, error: GroupError) -> Str {
     })
 }
 
-fn code(result: Result<(), GroupError>) -> i16 {
+fn error_code_of(result: Result<(), GroupError>) -> i16 {
     result.map_or_else(|error| ErrorCode::from(error) as i16, |()| 0)
 }
 

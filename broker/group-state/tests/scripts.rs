@@ -12,7 +12,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use bytes::Bytes;
-use coordinator_state::{Batch, Cluster, Replayed, Topic};
+use coordinator_state::{BatchKind, Cluster, ReplayedRecord, Topic};
 use goldenscript::{Argument, Command, Context};
 use group_state::reply::{JoinReply, PartitionResult};
 use group_state::request::{
@@ -20,8 +20,8 @@ use group_state::request::{
     Leave, LeavingMember, ListGroups, Protocol, Sync,
 };
 use group_state::{
-    Config, Coordinator, Effects, GroupError, Moment, Name, Record, Reply, ReplyToken, Request,
-    Shard, TopicPartitions, WriteError,
+    Config, Coordinator, Effects, EventContext, GroupError, Name, Record, Reply, ReplyToken,
+    Request, Shard, TopicPartitions, WriteError,
 };
 use kafka::messages::{GroupMetadataValue, OffsetCommitValue};
 use kafka::{Data, ErrorCode, OffsetsKey};
@@ -141,7 +141,7 @@ impl goldenscript::Runner for ScriptRunner {
 impl ScriptRunner {
     fn new() -> Self {
         let mut runner = Self {
-            config: Config::kafka(),
+            config: Config::kafka_defaults(),
             coordinator: None,
             topics: BTreeMap::new(),
             log: Vec::new(),
@@ -152,7 +152,7 @@ impl ScriptRunner {
             tokens: 0,
             joins: 0,
         };
-        runner.loading().expect("an empty log is read");
+        runner.load_from_log().expect("an empty log is read");
         runner
     }
 
@@ -168,10 +168,10 @@ impl ScriptRunner {
                 self.holds_writes = false;
                 Ok(String::new())
             }
-            "written" => self.written(args),
+            "written" => self.complete_held_write(args),
             "reload" => self.reload(),
             "unload" => self.unload(),
-            "loading" => self.loading(),
+            "loading" => self.load_from_log(),
             "set_clock" => {
                 self.wall_offset_ms += args.next()?.parse::<i64>()?;
                 Ok(String::new())
@@ -184,19 +184,20 @@ impl ScriptRunner {
                 Ok(String::new())
             }
             "topics_deleted" => {
-                let effects = self.step(|shard, moment| shard.topics_deleted(moment));
+                let effects = self.step(|shard, event_context| shard.topics_deleted(event_context));
                 self.show(effects)
             }
             "gauges" => Ok(format!("{:?}\n", self.coordinator().gauges())),
             "log" => {
                 let lines = self.log.iter().map(|record| show_record(record) + "\n");
-                Ok(shorten(&lines.collect::<String>()))
+                Ok(abbreviate_uuids(&lines.collect::<String>()))
             }
             request => {
                 let request = self.request(request, args)?;
                 self.tokens += 1;
                 let token = ReplyToken(self.tokens);
-                let effects = self.step(|shard, moment| shard.handle(token, request, moment));
+                let effects =
+                    self.step(|shard, event_context| shard.handle(token, request, event_context));
                 let output = self.show(effects)?;
                 if output.contains(&format!("#{} ", token.0)) {
                     return Ok(output);
@@ -211,11 +212,12 @@ impl ScriptRunner {
     }
 
     /// Calls `step` on the coordinator with the script's current time.
-    fn step<T>(&mut self, step: impl FnOnce(&mut Coordinator, &Moment<'_>) -> T) -> T {
+    fn step<T>(&mut self, step: impl FnOnce(&mut Coordinator, &EventContext<'_>) -> T) -> T {
         let cluster = Topics(&self.topics);
         let (monotonic_ms, wall_ms) = (self.now_ms, self.now_ms + self.wall_offset_ms);
-        let moment = Moment { monotonic_ms, wall_ms, leader_epoch: 0, cluster: &cluster };
-        step(self.coordinator.as_mut().expect("the shard is loaded"), &moment)
+        let event_context =
+            EventContext { monotonic_ms, wall_ms, leader_epoch: 0, cluster: &cluster };
+        step(self.coordinator.as_mut().expect("the shard is loaded"), &event_context)
     }
 
     fn configure(&mut self, args: &mut Args) -> Result<String> {
@@ -242,9 +244,9 @@ impl ScriptRunner {
                 group_instance_id: args.take("instance").map(Name::from),
                 protocol_type: Some(args.take("type").unwrap_or("consumer".into()).into()),
                 protocol_name: Some(args.take("protocol").unwrap_or("range".into()).into()),
-                assignments: pairs(args.take("assign"))
+                assignments: parse_pairs(args.take("assign"))
                     .into_iter()
-                    .map(|(id, share)| (Name::from(lengthen(&id)), Bytes::from(share)))
+                    .map(|(id, share)| (Name::from(expand_member_id(&id)), Bytes::from(share)))
                     .collect(),
                 api_version: 5,
             }),
@@ -286,10 +288,10 @@ impl ScriptRunner {
                 let topics = topics(args, Uuid::nil())?;
                 Request::DeleteOffsets(DeleteOffsets { group_id, topics })
             }
-            "delete_groups" => Request::DeleteGroups(rest(args)),
+            "delete_groups" => Request::DeleteGroups(remaining_args(args)),
             "describe" => Request::DescribeGroups(DescribeGroups {
                 api_version: args.number("version", 6)?,
-                group_ids: rest(args),
+                group_ids: remaining_args(args),
             }),
             "list" => Request::ListGroups(ListGroups {
                 states: args.take("state").into_iter().map(Name::from).collect(),
@@ -307,7 +309,7 @@ impl ScriptRunner {
         let group_id = args.next()?.into();
         let protocol_type = args.take("type").unwrap_or("consumer".into());
         let protocols = args.take("protocols").unwrap_or("range@t".into());
-        let protocols = pairs(Some(protocols)).into_iter().map(|(name, topics)| Protocol {
+        let protocols = parse_pairs(Some(protocols)).into_iter().map(|(name, topics)| Protocol {
             name: name.into(),
             metadata: if protocol_type == "consumer" && topics != "garbage" {
                 subscription(&topics)
@@ -319,7 +321,7 @@ impl ScriptRunner {
             group_id,
             client_id: args.next()?.into(),
             client_host: "/127.0.0.1".into(),
-            member_id: lengthen(&args.take("id").unwrap_or_default()).into(),
+            member_id: expand_member_id(&args.take("id").unwrap_or_default()).into(),
             group_instance_id: args.take("instance").map(Name::from),
             new_member_uuid: Uuid::from_u128(self.joins),
             session_timeout_ms: args.number("session_ms", 10_000)?,
@@ -338,7 +340,7 @@ impl ScriptRunner {
         while let Some(due_ms) = self.coordinator().next_timer_ms().filter(|due| *due <= until_ms) {
             let now_ms = due_ms.max(self.now_ms);
             self.now_ms = now_ms;
-            let effects = self.step(|shard, moment| shard.tick(moment));
+            let effects = self.step(|shard, event_context| shard.tick(event_context));
             let happened = self.show(effects)?;
             if !happened.is_empty() {
                 write!(output, "at {now_ms} ms:\n{happened}")?;
@@ -349,7 +351,7 @@ impl ScriptRunner {
     }
 
     /// Completes the oldest write that the script's `hold` command has delayed.
-    fn written(&mut self, args: &mut Args) -> Result<String> {
+    fn complete_held_write(&mut self, args: &mut Args) -> Result<String> {
         let result = match args.take("error").as_deref() {
             None => Ok(()),
             Some("replicas") => Err(WriteError::NotEnoughReplicas),
@@ -361,14 +363,15 @@ impl ScriptRunner {
         if result.is_ok() {
             self.log.extend(write.records);
         }
-        let effects = self.step(|shard, moment| shard.written(write.id, result, moment));
+        let effects = self
+            .step(|shard, event_context| shard.on_write_completed(write.id, result, event_context));
         self.show(effects)
     }
 
     /// Simulates a coordinator failover: all state except the log is lost.
     fn reload(&mut self) -> Result<String> {
         let mut output = self.unload()?;
-        output.push_str(&self.loading()?);
+        output.push_str(&self.load_from_log()?);
         Ok(output)
     }
 
@@ -378,13 +381,17 @@ impl ScriptRunner {
         self.show(Effects { replies, ..Effects::default() })
     }
 
-    fn loading(&mut self) -> Result<String> {
+    fn load_from_log(&mut self) -> Result<String> {
         let mut shard = Coordinator::new(self.config.clone());
         for record in &self.log {
-            shard.replay(Replayed::plain(0, &record.key, record.value.as_ref()))?;
+            shard.replay(ReplayedRecord::non_transactional(
+                0,
+                &record.key,
+                record.value.as_ref(),
+            ))?;
         }
         self.coordinator = Some(shard);
-        let effects = self.step(|shard, moment| shard.loaded(moment));
+        let effects = self.step(|shard, event_context| shard.on_loaded(event_context));
         self.show(effects)
     }
 
@@ -403,17 +410,19 @@ impl ScriptRunner {
                 continue;
             }
             self.log.extend(write.records);
-            let effects = self.step(|shard, moment| shard.written(write.id, Ok(()), moment));
+            let effects = self.step(|shard, event_context| {
+                shard.on_write_completed(write.id, Ok(()), event_context)
+            });
             output.push_str(&self.show(effects)?);
         }
-        Ok(shorten(&output))
+        Ok(abbreviate_uuids(&output))
     }
 }
 
 /// Parses the script command `commit GROUP TOPIC/PARTITION=OFFSET ... [member=] [generation=] ...`.
 fn commit(args: &mut Args) -> Result<Request> {
     let group_id = args.next()?.into();
-    let member_id = lengthen(&args.take("member").unwrap_or_default()).into();
+    let member_id = expand_member_id(&args.take("member").unwrap_or_default()).into();
     let generation_id = args.number("generation", -1)?;
     let group_instance_id = args.take("instance").map(Name::from);
     let retention_time_ms = args.take("retention_ms").map(|ms| ms.parse()).transpose()?;
@@ -439,7 +448,7 @@ fn commit(args: &mut Args) -> Result<Request> {
         member_id,
         group_instance_id,
         retention_time_ms,
-        batch: Batch::Plain,
+        batch: BatchKind::Plain,
         topics,
         api_version,
     }))
@@ -454,17 +463,17 @@ fn topics(args: &mut Args, topic_id: Uuid) -> Result<Vec<TopicPartitions<i32>>> 
     partitions.collect()
 }
 
-fn rest(args: &mut Args) -> Vec<Name> {
+fn remaining_args(args: &mut Args) -> Vec<Name> {
     std::mem::take(&mut args.0).into_iter().map(Name::from).collect()
 }
 
 /// Parses a member id. `_` is the empty id.
 fn member(args: &mut Args) -> Result<Name> {
     let id = args.next()?;
-    Ok(if id == "_" { Name::default() } else { lengthen(&id).into() })
+    Ok(if id == "_" { Name::default() } else { expand_member_id(&id).into() })
 }
 
-fn pairs(list: Option<String>) -> Vec<(String, String)> {
+fn parse_pairs(list: Option<String>) -> Vec<(String, String)> {
     let list = list.unwrap_or_default();
     let items = list.split('/').filter(|item| !item.is_empty());
     let pair = |item: &str| {
@@ -489,7 +498,7 @@ fn id(number: u128) -> Uuid {
 
 /// Expands a script's abbreviated member id: `a-1` becomes
 /// `a-00000000-0000-0000-0000-000000000001`.
-fn lengthen(id: &str) -> String {
+fn expand_member_id(id: &str) -> String {
     match id.rsplit_once('-') {
         Some((client, number)) => match number.parse() {
             Ok(number) => format!("{client}-{}", Uuid::from_u128(number)),
@@ -500,7 +509,7 @@ fn lengthen(id: &str) -> String {
 }
 
 /// Abbreviates every UUID in `text` to its number, as in the member id `a-1`.
-fn shorten(text: &str) -> String {
+fn abbreviate_uuids(text: &str) -> String {
     (0..40).rev().fold(text.to_owned(), |text, number| {
         text.replace(&Uuid::from_u128(number).to_string(), &number.to_string())
     })

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use group_state::reply::{
-    DescribedGroup, DescribedMember, FetchedOffset, JoinReply, Joined, JoinedMember, LeftMember,
-    ListedGroup, PartitionResult, Synced,
+    DescribedGroup, DescribedMember, FetchedOffset, JoinReply, JoinSuccess, JoinedMember,
+    ListedGroup, MemberLeaveResult, PartitionResult, SyncSuccess,
 };
 use group_state::wire::{self, Client, Topic};
 use group_state::{GroupError, Name, Request, State, TopicPartitions};
@@ -20,7 +20,7 @@ fn round_trip<M: Message>(message: &M, version: i16) -> M {
     M::decode(&mut Decoder::new(encoder.finish().to_bytes()), version).unwrap()
 }
 
-fn known(name: &str, id: Uuid) -> Result<Topic, ErrorCode> {
+fn resolve_topic(name: &str, id: Uuid) -> Result<Topic, ErrorCode> {
     match (name, id.as_u128()) {
         ("t", _) | (_, 7) => Ok(Topic { name: "t".into(), id: Uuid::from_u128(7), partitions: 2 }),
         ("", _) => Err(ErrorCode::UnknownTopicId),
@@ -29,7 +29,7 @@ fn known(name: &str, id: Uuid) -> Result<Topic, ErrorCode> {
 }
 
 #[test]
-fn joins_of_all_versions() {
+fn join_group_converts_in_all_versions() {
     let client = Client { id: "c", host: "/127.0.0.1" };
     for version in JoinGroupRequest::VERSIONS {
         let request = JoinGroupRequest {
@@ -58,7 +58,7 @@ fn joins_of_all_versions() {
         assert_eq!(response.error_code, ErrorCode::UnknownMemberId as i16);
         assert_eq!(response.generation_id, -1);
 
-        let joined = Joined {
+        let joined = JoinSuccess {
             generation_id: 3,
             protocol_type: Some("consumer".into()),
             protocol_name: None,
@@ -79,7 +79,7 @@ fn joins_of_all_versions() {
 }
 
 #[test]
-fn syncs_heartbeats_and_leaves_of_all_versions() {
+fn sync_heartbeat_and_leave_convert_in_all_versions() {
     for version in SyncGroupRequest::VERSIONS {
         let request = SyncGroupRequest {
             group_id: "g".into(),
@@ -95,7 +95,7 @@ fn syncs_heartbeats_and_leaves_of_all_versions() {
         let sync = wire::sync(&round_trip(&request, version), version);
         assert_eq!(sync.protocol_name.is_some(), version >= 5);
         assert_eq!(sync.assignments, vec![(Name::from("m"), Bytes::from("x"))]);
-        let synced = Synced {
+        let synced = SyncSuccess {
             protocol_type: Some("consumer".into()),
             protocol_name: Some("range".into()),
             assignment: Bytes::from("x"),
@@ -127,7 +127,7 @@ fn syncs_heartbeats_and_leaves_of_all_versions() {
         }
         let leave = wire::leave(&round_trip(&request, version), version);
         assert_eq!(&*leave.members[0].member_id, "m");
-        let left = LeftMember {
+        let left = MemberLeaveResult {
             member_id: "m".into(),
             group_instance_id: None,
             result: Err(GroupError::FencedInstanceId),
@@ -147,7 +147,7 @@ fn syncs_heartbeats_and_leaves_of_all_versions() {
 }
 
 #[test]
-fn commits_of_all_versions() {
+fn offset_commit_converts_in_all_versions() {
     for version in OffsetCommitRequest::VERSIONS {
         let topic = |name: &str, id: u128| offset_commit::OffsetCommitRequestTopic {
             name: name.into(),
@@ -168,7 +168,7 @@ fn commits_of_all_versions() {
             topics: vec![topic("t", 7), topic("gone", 8)],
         };
         let (commit, rejected) =
-            wire::commit_offsets(&round_trip(&request, version), version, known);
+            wire::commit_offsets(&round_trip(&request, version), version, resolve_topic);
         assert_eq!(commit.retention_time_ms, (version <= 4).then_some(9));
         assert_eq!(commit.topics.len(), 1);
         assert_eq!((&*commit.topics[0].topic, commit.topics[0].topic_id.as_u128()), ("t", 7));
@@ -193,7 +193,7 @@ fn commits_of_all_versions() {
 }
 
 #[test]
-fn fetches_of_all_versions() {
+fn offset_fetch_converts_in_all_versions() {
     for version in OffsetFetchRequest::VERSIONS {
         let mut request = OffsetFetchRequest { require_stable: version >= 7, ..Default::default() };
         match version {
@@ -226,7 +226,7 @@ fn fetches_of_all_versions() {
             }
         }
         let request = round_trip(&request, version);
-        let groups = wire::fetch_offsets(&request, version, |_, name, id| known(name, id));
+        let groups = wire::fetch_offsets(&request, version, |_, name, id| resolve_topic(name, id));
         assert_eq!(groups.len(), if version >= 8 { 2 } else { 1 });
         assert_eq!(groups[0].request.require_stable, version >= 7);
         let topics = groups[0].request.topics.as_ref().unwrap();
@@ -281,7 +281,8 @@ fn offset_delete_reports_unknown_partitions_with_their_topic() {
     let topic =
         offset_delete::OffsetDeleteRequestTopic { name: "t".into(), partitions: partitions.into() };
     let request = OffsetDeleteRequest { group_id: "g".into(), topics: vec![topic] };
-    let (delete, rejected) = wire::delete_offsets(&request, |name| known(name, Uuid::nil()));
+    let (delete, rejected) =
+        wire::delete_offsets(&request, |name| resolve_topic(name, Uuid::nil()));
     assert_eq!(delete.topics[0].partitions, [0]);
     let partitions = vec![PartitionResult { partition: 0, result: Ok(()) }];
     let reply = Ok(vec![TopicPartitions { topic: "t".into(), topic_id: Uuid::nil(), partitions }]);
@@ -291,7 +292,7 @@ fn offset_delete_reports_unknown_partitions_with_their_topic() {
 }
 
 #[test]
-fn administration_of_all_versions() {
+fn admin_requests_convert_in_all_versions() {
     let request = OffsetDeleteRequest {
         group_id: "g".into(),
         topics: ["t", "gone"]
@@ -303,7 +304,7 @@ fn administration_of_all_versions() {
             })
             .into(),
     };
-    let resolve = |name: &str| known(name, Uuid::nil());
+    let resolve = |name: &str| resolve_topic(name, Uuid::nil());
     let (delete, rejected) = wire::delete_offsets(&round_trip(&request, 0), resolve);
     assert_eq!((delete.topics.len(), rejected.len()), (1, 1));
     let subscribed =

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use partition_log::{Log, LogConfig, Recovery, Shared};
+use partition_log::{Log, LogConfig, RecoveryOptions, SharedLogResources};
 use records::BatchBuilder;
 
-const CLEAN: Recovery = Recovery {
+const CLEAN: RecoveryOptions = RecoveryOptions {
     replicated: false,
     recovery_point: 0,
     log_start_offset: 0,
@@ -19,13 +19,13 @@ const CLEAN: Recovery = Recovery {
     topic_id: None,
     committed: None,
     clean_shutdown: true,
-    criticality: partition_log::Criticality::Replaceable,
+    replaceability: partition_log::Replaceability::Replaceable,
 };
 
 /// The CPU time of this thread.
-struct Instant(Duration);
+struct CpuInstant(Duration);
 
-impl Instant {
+impl CpuInstant {
     fn now() -> Self {
         let statistics = std::fs::read_to_string("/proc/thread-self/schedstat").expect("Linux");
         let nanoseconds = statistics.split(' ').next().and_then(|it| it.parse().ok());
@@ -40,9 +40,9 @@ impl Instant {
 fn main() {
     let root = std::env::args().nth(1).map_or_else(std::env::temp_dir, PathBuf::from);
     let root = root.join(format!("log-figures-{}", std::process::id()));
-    opening(&root.join("opening"), 5000);
+    measure_opening(&root.join("opening"), 5000);
     for bytes in [200, 1 << 10, 16 << 10, 128 << 10] {
-        appends(&root.join(format!("append-{bytes}")), bytes);
+        measure_appends(&root.join(format!("append-{bytes}")), bytes);
     }
     std::fs::remove_dir_all(&root).expect("the directory was made above");
 }
@@ -56,12 +56,12 @@ fn batch(bytes: usize) -> Bytes {
     builder.build().expect("a small batch")
 }
 
-fn open(directory: &Path, shared: &Arc<Shared>, recovery: Recovery) -> Log {
+fn open(directory: &Path, shared: &Arc<SharedLogResources>, recovery: RecoveryOptions) -> Log {
     Log::open(directory, LogConfig::KAFKA, shared.clone(), recovery, 0).expect("open")
 }
 
-fn appends(directory: &Path, bytes: usize) {
-    let shared = Shared::new(64 << 20, 1000);
+fn measure_appends(directory: &Path, bytes: usize) {
+    let shared = SharedLogResources::new(64 << 20, 1000);
     let mut log = open(directory, &shared, CLEAN);
     let batch = batch(bytes);
     let count = (512 << 20) / batch.len().max(2048);
@@ -70,7 +70,7 @@ fn appends(directory: &Path, bytes: usize) {
         // Give each record set its own buffer, as if it had been read from a socket.
         let record_sets: Vec<Bytes> =
             (0..100).map(|_| BytesMut::from(&batch[..]).freeze()).collect();
-        let started = Instant::now();
+        let started = CpuInstant::now();
         for record_set in record_sets {
             log.append_as_leader(record_set, 0, 0).expect("append");
         }
@@ -78,12 +78,12 @@ fn appends(directory: &Path, bytes: usize) {
     }
     let count = count / 100 * 100;
     let total = (count * batch.len()) as f64;
-    let tail = read(&log, (log.log_end_offset() - 1000).max(0), 200);
-    let cold = read(&log, 0, 1);
-    let started = Instant::now();
+    let tail = measure_reads(&log, (log.log_end_offset() - 1000).max(0), 200);
+    let cold = measure_reads(&log, 0, 1);
+    let started = CpuInstant::now();
     let recovered = {
         drop(log);
-        open(directory, &shared, Recovery { clean_shutdown: false, ..CLEAN })
+        open(directory, &shared, RecoveryOptions { clean_shutdown: false, ..CLEAN })
     };
     let recovery = started.elapsed();
     println!(
@@ -95,13 +95,13 @@ fn appends(directory: &Path, bytes: usize) {
         tail,
         cold,
         total / recovery.as_secs_f64() / 1e6,
-        recovered.segments()
+        recovered.segment_count()
     );
 }
 
 /// Reads from an offset to the log end `times` times, in fetches of 1 MiB. Returns MB/s.
-fn read(log: &Log, from: i64, times: usize) -> f64 {
-    let started = Instant::now();
+fn measure_reads(log: &Log, from: i64, times: usize) -> f64 {
+    let started = CpuInstant::now();
     let mut bytes = 0;
     for _ in 0..times {
         let mut from = from;
@@ -122,11 +122,11 @@ fn resident_bytes() -> usize {
     pages.expect("the second number is the resident set") * 4096
 }
 
-fn opening(root: &Path, count: usize) {
-    let shared = Shared::new(64 << 20, 1000);
+fn measure_opening(root: &Path, count: usize) {
+    let shared = SharedLogResources::new(64 << 20, 1000);
     let directory = |index: usize| root.join(format!("some-topic-name-{index}"));
     let timed = |what: &str, action: &mut dyn FnMut()| {
-        let started = Instant::now();
+        let started = CpuInstant::now();
         action();
         println!("{what}: {:.1} us each", started.elapsed().as_secs_f64() * 1e6 / count as f64);
     };
@@ -150,7 +150,7 @@ fn opening(root: &Path, count: usize) {
     println!("files open: {}", shared.open_files());
     logs.clear();
     timed("unclean open", &mut || {
-        let recovery = Recovery { clean_shutdown: false, ..CLEAN };
+        let recovery = RecoveryOptions { clean_shutdown: false, ..CLEAN };
         logs.extend((0..count).map(|index| open(&directory(index), &shared, recovery)));
     });
     timed("close", &mut || logs.iter_mut().for_each(|log| log.close().expect("close")));

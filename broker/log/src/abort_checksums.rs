@@ -9,7 +9,7 @@ use std::path::Path;
 
 use crate::directory::Listing;
 use crate::disk::{self, StorageError};
-use crate::segment::{Home, Segment};
+use crate::segment::{LogLocation, Segment};
 
 /// The checksum file. It has one line, a [`Checksum`], per segment with aborted transactions.
 const FILE_NAME: &str = "janus-txnindex-checksums";
@@ -23,7 +23,7 @@ struct Checksum {
 }
 
 impl Checksum {
-    fn of(segment: &Segment) -> Option<Self> {
+    fn of_segment(segment: &Segment) -> Option<Self> {
         let index = segment.aborts.as_ref().filter(|it| it.end_offset() > 0)?;
         Some(Self {
             base_offset: segment.base_offset,
@@ -41,7 +41,7 @@ impl Checksum {
         })
     }
 
-    fn line(&self) -> String {
+    fn to_line(&self) -> String {
         format!("{} {} {}\n", self.base_offset, self.end_offset, self.value)
     }
 
@@ -65,37 +65,39 @@ impl AbortChecksums {
     /// Marks each transaction index for a rebuild if it does not match its stored checksum.
     pub(crate) fn invalidate_changed(
         &self,
-        home: &Home,
+        location: &LogLocation,
         segments: &mut [Segment],
     ) -> Result<(), StorageError> {
         for expected in &self.0 {
             let Some(position) = expected.position_in(segments) else { continue };
             let segment = &mut segments[position];
             let found = match &segment.aborts {
-                Some(index) if index.end_offset() > expected.end_offset => {
-                    Some(index.below(&*segment.abort_file(home)?, expected.end_offset)?.checksum())
-                }
+                Some(index) if index.end_offset() > expected.end_offset => Some(
+                    index
+                        .entries_below(&*segment.abort_file(location)?, expected.end_offset)?
+                        .checksum(),
+                ),
                 index => index.as_ref().map(|it| it.checksum()),
             };
             if found != Some(expected.value) {
                 segment.aborts = None;
-                segment.invalidate_aborts(home)?;
+                segment.invalidate_aborts(location)?;
             }
         }
         Ok(())
     }
 
     /// The base offsets of the segments that had aborted transactions and no longer exist.
-    pub(crate) fn absent(&self, segments: &[Segment]) -> impl Iterator<Item = i64> {
+    pub(crate) fn missing_segments(&self, segments: &[Segment]) -> impl Iterator<Item = i64> {
         self.0.iter().filter(|it| it.position_in(segments).is_none()).map(|it| it.base_offset)
     }
 
     /// Rewrites the checksum file if a transaction index has changed. After an error, the next call
     /// tries again.
     pub(crate) fn update(&mut self, directory: &Path, segments: &[Segment]) {
-        let current = Self(segments.iter().filter_map(Checksum::of).collect());
+        let current = Self(segments.iter().filter_map(Checksum::of_segment).collect());
         if current != *self {
-            let text: String = current.0.iter().map(Checksum::line).collect();
+            let text: String = current.0.iter().map(Checksum::to_line).collect();
             match disk::write_unsynced(&directory.join(FILE_NAME), text.as_bytes()) {
                 Ok(()) => *self = current,
                 Err(error) => {

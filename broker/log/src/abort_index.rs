@@ -153,14 +153,14 @@ impl AbortIndex {
     /// Durably removes the entries whose abort markers are at or above `offset`, and returns the
     /// remaining index.
     pub(crate) fn truncated(&self, file: &DiskFile, offset: i64) -> Result<Self, StorageError> {
-        let index = self.below(file, offset)?;
+        let index = self.entries_below(file, offset)?;
         file.truncate(index.file_bytes())?;
         file.sync()?;
         Ok(index)
     }
 
     /// Returns an index of only the transactions whose abort markers are below `offset`.
-    pub(crate) fn below(&self, file: &DiskFile, offset: i64) -> Result<Self, StorageError> {
+    pub(crate) fn entries_below(&self, file: &DiskFile, offset: i64) -> Result<Self, StorageError> {
         let mut index = self.clone();
         let kept = self.blocks.partition_point(|block| block.offsets.end <= offset);
         if let Some(block) = self.blocks.get(kept) {

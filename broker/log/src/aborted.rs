@@ -12,7 +12,7 @@ use mutants::Mutant;
 use crate::abort_index::{AbortIndex, AbortedTransaction};
 use crate::disk::{DiskFile, PlannedFile, StorageError};
 use crate::log::Log;
-use crate::read::{Read, ReadError};
+use crate::read::{PlannedRead, ReadError};
 
 /// A snapshot of the transaction indexes that are relevant to a range of offsets.
 #[derive(Debug, Default)]
@@ -50,15 +50,19 @@ impl AbortLookup {
 impl Log {
     /// Prepares the lookup of the aborted transactions that overlap `read`, which starts at offset
     /// `from`. The lookup can then run without the partition's lock.
-    pub fn plan_abort_lookup(&self, from: i64, read: &Read) -> Result<AbortLookup, StorageError> {
+    pub fn plan_abort_lookup(
+        &self,
+        from: i64,
+        read: &PlannedRead,
+    ) -> Result<AbortLookup, StorageError> {
         let end_offset = match read {
-            Read::Tail(chunks)
+            PlannedRead::Tail(chunks)
                 if chunks.is_empty() || mutants::active(Mutant::NoAbortsOnTailReads) =>
             {
                 return Ok(AbortLookup::default());
             }
-            Read::Tail(_) => self.log_end_offset,
-            Read::Cold(cold) => cold.end_offset_max(),
+            PlannedRead::Tail(_) => self.log_end_offset,
+            PlannedRead::Cold(cold) => cold.end_offset_max(),
         };
         self.plan_aborts(from..end_offset, |_, file| PlannedFile::Open(file))
     }
@@ -82,7 +86,7 @@ impl Log {
         for segment in &self.segments[first.saturating_sub(1)..] {
             let Some(index) = &segment.aborts else { continue };
             if index.needs_file(&offsets) {
-                let file = keep(indexes.len(), segment.abort_file(&self.home)?);
+                let file = keep(indexes.len(), segment.abort_file(&self.location)?);
                 indexes.push((index.clone(), Some(file)));
             } else if index.find_recent(&offsets).next().is_some() {
                 indexes.push((index.clone(), None));

@@ -14,13 +14,12 @@ use crate::disk::StorageError;
 use crate::epochs::EpochEntry;
 use crate::log::{Log, LogError};
 use crate::producers::ProducerError;
-use crate::removal::Reason;
+use crate::removal::RemovalReason;
 use crate::segment::{AppendFailure, Segment};
-use crate::validate::{Batches, Validated};
+use crate::validate::{Batches, ValidatedRecords};
 
-/// The result of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Appended {
+pub struct AppendInfo {
     /// Offset of the first record. For a duplicate, this is the offset of the original batch.
     pub base_offset: i64,
     pub last_offset: i64,
@@ -35,7 +34,7 @@ pub struct Appended {
 
 /// Whether a replica appends as the leader or as a follower.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Origin {
+enum AppendOrigin {
     Leader,
     Follower,
 }
@@ -59,8 +58,8 @@ impl Log {
         record_set: Bytes,
         leader_epoch: i32,
         now_ms: i64,
-    ) -> Result<Appended, AppendError> {
-        let validated = Validated::new(record_set, &self.config, now_ms)?;
+    ) -> Result<AppendInfo, AppendError> {
+        let validated = ValidatedRecords::new(record_set, &self.config, now_ms)?;
         self.append_validated(validated, leader_epoch, now_ms)
     }
 
@@ -68,15 +67,15 @@ impl Log {
     /// appends.
     pub fn append_validated(
         &mut self,
-        Validated { record_set, mut batches, guard, has_sequences, first_sequence, .. }: Validated,
+        ValidatedRecords { record_set, mut batches, guard, has_sequences, first_sequence, .. }: ValidatedRecords,
         leader_epoch: i32,
         now_ms: i64,
-    ) -> Result<Appended, AppendError> {
+    ) -> Result<AppendInfo, AppendError> {
         self.prepare_append()?;
         let produced = batches.iter().map(|(_, header)| header).filter(|it| it.has_producer_id());
         let sequenced = produced.clone().filter(|_| has_sequences);
-        if let Some(original) = sequenced.clone().find_map(|it| self.producers.duplicate(it)) {
-            return Ok(Appended {
+        if let Some(original) = sequenced.clone().find_map(|it| self.producers.find_duplicate(it)) {
+            return Ok(AppendInfo {
                 base_offset: original.base_offset(),
                 last_offset: original.last_offset,
                 log_append_time_ms: match self.config.timestamp_type {
@@ -102,7 +101,7 @@ impl Log {
         // rule only in leader epoch 0, because a new replica of an old partition may lack the state
         // of some producers.
         let is_new = || {
-            let age_ms = self.home.monotonic_ms().saturating_sub(self.created_ms);
+            let age_ms = self.location.monotonic_ms().saturating_sub(self.created_ms);
             leader_epoch == 0 && age_ms < FIRST_BATCH_MS
         };
         self.producers.check(sequenced, |header| {
@@ -118,7 +117,11 @@ impl Log {
 
     /// Rebuilds the producer state before an append, if a failed truncation left that state stale.
     pub(crate) fn prepare_append(&mut self) -> Result<(), AppendError> {
-        if self.producers_are_stale { self.reload_producers().map_err(storage) } else { Ok(()) }
+        if self.producers_are_stale {
+            self.reload_producers().map_err(to_append_error)
+        } else {
+            Ok(())
+        }
     }
 
     pub(crate) fn write_as_leader(
@@ -127,9 +130,9 @@ impl Log {
         batches: &mut Batches,
         leader_epoch: i32,
         now_ms: i64,
-    ) -> Result<Appended, AppendError> {
-        let bytes = self.assign(record_set, batches, leader_epoch, now_ms);
-        self.write(bytes, batches, Origin::Leader, now_ms)
+    ) -> Result<AppendInfo, AppendError> {
+        let bytes = self.assign_offsets(record_set, batches, leader_epoch, now_ms);
+        self.write(bytes, batches, AppendOrigin::Leader, now_ms)
     }
 
     /// Appends batches fetched from the leader, unchanged. A partial batch at the end is ignored.
@@ -137,7 +140,7 @@ impl Log {
         &mut self,
         record_set: Bytes,
         now_ms: i64,
-    ) -> Result<Appended, AppendError> {
+    ) -> Result<AppendInfo, AppendError> {
         self.prepare_append()?;
         // Drop the pending transaction verifications (KIP-890) from this replica's time as leader,
         // because the new leader may have ended those transactions.
@@ -152,11 +155,14 @@ impl Log {
             };
             header.check_crc(&record_set[range.clone()])?;
             if header.base_offset < next_offset {
-                if checked.is_empty() && self.starts_inside(&header) {
+                if checked.is_empty() && self.straddles_start_of_empty_log(&header) {
                     // The leader's log start offset is inside this batch. The leader sends whole
                     // batches, so restart this log at the batch's base offset.
-                    self.truncate_fully_and_start_at(header.base_offset, Reason::LeaderLogStart)
-                        .map_err(storage)?;
+                    self.truncate_fully_and_start_at(
+                        header.base_offset,
+                        RemovalReason::LeaderLogStart,
+                    )
+                    .map_err(to_append_error)?;
                 } else {
                     let log_end_offset = self.log_end_offset;
                     let first = header.base_offset;
@@ -164,7 +170,7 @@ impl Log {
                 }
             }
             if header.base_offset > next_offset {
-                self.compaction.copy_gap(&self.home.directory)?;
+                self.compaction.mark_copied_gap(&self.location.directory)?;
             }
             next_offset = header.next_offset();
             checked.push((range, header));
@@ -174,7 +180,12 @@ impl Log {
         if span.is_some_and(|(last, first)| last.1.last_offset() - first.1.base_offset > SPAN_MAX) {
             return self.write_one_by_one(record_set, checked, now_ms);
         }
-        self.write(detach(record_set.slice(..whole)), &checked, Origin::Follower, now_ms)
+        self.write(
+            copy_if_small(record_set.slice(..whole)),
+            &checked,
+            AppendOrigin::Follower,
+            now_ms,
+        )
     }
 
     /// Writes each batch separately, because gaps left by compaction can make one append span more
@@ -184,15 +195,15 @@ impl Log {
         record_set: Bytes,
         batches: Batches,
         now_ms: i64,
-    ) -> Result<Appended, AppendError> {
-        let mut total: Option<Appended> = None;
+    ) -> Result<AppendInfo, AppendError> {
+        let mut total: Option<AppendInfo> = None;
         for (range, header) in batches {
-            let batch = detach(record_set.slice(range.clone()));
+            let batch = copy_if_small(record_set.slice(range.clone()));
             let appended =
-                self.write(batch, &[(0..range.len(), header)], Origin::Follower, now_ms)?;
+                self.write(batch, &[(0..range.len(), header)], AppendOrigin::Follower, now_ms)?;
             total = Some(match total {
                 None => appended,
-                Some(total) => Appended {
+                Some(total) => AppendInfo {
                     base_offset: total.base_offset,
                     bytes: total.bytes + appended.bytes,
                     records: total.records + appended.records,
@@ -203,19 +214,19 @@ impl Log {
         Ok(total.expect("batches that span offsets are not none"))
     }
 
-    fn starts_inside(&self, header: &BatchHeader) -> bool {
+    fn straddles_start_of_empty_log(&self, header: &BatchHeader) -> bool {
         self.log_start_offset == self.log_end_offset && header.next_offset() > self.log_end_offset
     }
 
     /// Sets the base offset, the leader epoch and, if necessary, the timestamp in each header.
-    fn assign(
+    fn assign_offsets(
         &self,
         record_set: Bytes,
         batches: &mut Batches,
         leader_epoch: i32,
         now_ms: i64,
     ) -> Bytes {
-        let mut bytes = own(record_set);
+        let mut bytes = into_mutable(record_set);
         let mut offset = self.log_end_offset;
         for (range, header) in batches.iter_mut() {
             let batch = &mut bytes[range.clone()];
@@ -238,14 +249,14 @@ impl Log {
         &mut self,
         bytes: Bytes,
         batches: &[(Range<usize>, BatchHeader)],
-        origin: Origin,
+        origin: AppendOrigin,
         now_ms: i64,
-    ) -> Result<Appended, AppendError> {
+    ) -> Result<AppendInfo, AppendError> {
         if self.has_failed {
             return Err(AppendError::Offline);
         }
         let (Some((_, first)), Some((_, last))) = (batches.first(), batches.last()) else {
-            return Ok(Appended {
+            return Ok(AppendInfo {
                 base_offset: self.log_end_offset,
                 last_offset: self.log_end_offset - 1,
                 log_append_time_ms: NO_TIMESTAMP,
@@ -264,7 +275,7 @@ impl Log {
             self.epochs_unwritten |= self.epochs.insert_newer(entry);
         }
         let active = self.segments.last_mut().expect("a log has an active segment");
-        match active.append(&self.home, &self.config, &bytes, batches) {
+        match active.append(&self.location, &self.config, &bytes, batches) {
             Ok(()) => (),
             Err(AppendFailure::Unchanged(error)) => return Err(error.into()),
             Err(AppendFailure::PartialWrite(error)) => {
@@ -272,7 +283,7 @@ impl Log {
                 return Err(error.into());
             }
         }
-        let appended = Appended {
+        let appended = AppendInfo {
             base_offset,
             last_offset,
             log_append_time_ms: match last.timestamp_type() {
@@ -287,15 +298,16 @@ impl Log {
             let marker =
                 header.is_control().then(|| ControlRecord::of_batch(&bytes.slice(range.clone())));
             if let Some(aborted) = self.producers.update(header, marker.flatten(), now_ms)
-                && !(origin == Origin::Follower && mutants::active(Mutant::NoAbortIndexOnFollowers))
-                && let Err(error) = active.append_abort(&self.home, aborted)
+                && !(origin == AppendOrigin::Follower
+                    && mutants::active(Mutant::NoAbortIndexOnFollowers))
+                && let Err(error) = active.append_abort(&self.location, aborted)
             {
                 tracing::warn!(%error, "cannot write the transaction index; will retry");
             }
         }
         self.log_end_offset = last_offset + 1;
-        self.tail.push(&self.home.shared.tails, base_offset, last_offset, bytes);
-        self.idle_since_ms = self.home.monotonic_ms();
+        self.tail.push(&self.location.shared.tails, base_offset, last_offset, bytes);
+        self.idle_since_ms = self.location.monotonic_ms();
         self.unsynced_since_ms.get_or_insert(self.idle_since_ms);
         self.appended_ms = now_ms;
         self.segments.last_mut().expect("a log has an active segment").appended_ms = now_ms;
@@ -314,7 +326,7 @@ impl Log {
         };
         let max_timestamp =
             batches.iter().map(|(_, header)| header.max_timestamp).max().unwrap_or(NO_TIMESTAMP);
-        let active = self.active();
+        let active = self.active_segment();
         let due = active.is_full(&self.config, len, last.last_offset())
             || active.size > 0
                 && active.age_ms(max_timestamp, now_ms) > self.segment_ms(active.base_offset);
@@ -342,7 +354,7 @@ impl Log {
         if jitter_ms <= 0 {
             return segment_ms;
         }
-        let name = self.home.directory.as_os_str().as_encoded_bytes();
+        let name = self.location.directory.as_os_str().as_encoded_bytes();
         let spread = records::crc32c(&[name, &base_offset.to_be_bytes()].concat());
         segment_ms - i64::from(spread) % jitter_ms
     }
@@ -354,15 +366,17 @@ impl Log {
             // Do not roll an empty segment, even if its age or a zero index size calls for it.
             return Ok(());
         }
-        active.seal(&self.home)?;
+        active.seal(&self.location)?;
         active.evict_aborts();
         active.modified_ms = now_ms;
         match base_offset == self.log_end_offset {
-            true => self.compaction.seal(&self.home.directory, active.base_offset)?,
-            false => self.compaction.allow_gaps_below(&self.home.directory, base_offset)?,
+            true => self
+                .compaction
+                .mark_contiguous_from(&self.location.directory, active.base_offset)?,
+            false => self.compaction.allow_gaps_below(&self.location.directory, base_offset)?,
         }
         self.write_snapshot(base_offset)?;
-        let segment = Segment::create(&self.home, base_offset, now_ms)?;
+        let segment = Segment::create(&self.location, base_offset, now_ms)?;
         self.segments.push(segment);
         self.directory_changes += 1;
         Ok(())
@@ -374,7 +388,7 @@ impl Log {
 /// The buffer is kept in the cache of recently appended batches (the tail cache), which counts only
 /// the buffer's length. The buffer must therefore not retain a much larger allocation, such as a 1
 /// MiB request that contains one small batch.
-fn own(record_set: Bytes) -> BytesMut {
+fn into_mutable(record_set: Bytes) -> BytesMut {
     let mut bytes = BytesMut::from(record_set);
     // Copy the batch if much of its allocation is unused, which is when `try_reclaim` succeeds.
     match bytes.try_reclaim(bytes.len() / 8) {
@@ -386,14 +400,14 @@ fn own(record_set: Bytes) -> BytesMut {
 /// Copies a small fetched record set, so that it does not keep the whole fetch response buffer in
 /// memory. A large record set is not copied: it makes up most of that buffer, and followers do not
 /// modify batches.
-fn detach(record_set: Bytes) -> Bytes {
+fn copy_if_small(record_set: Bytes) -> Bytes {
     match record_set.len() < DETACHED_BYTES_MAX {
         true => Bytes::copy_from_slice(&record_set),
         false => record_set,
     }
 }
 
-fn storage(error: LogError) -> AppendError {
+fn to_append_error(error: LogError) -> AppendError {
     match error {
         LogError::Storage(error) => AppendError::Io(error),
         other => AppendError::CorruptMessage(other.to_string()),
@@ -408,7 +422,7 @@ mod tests {
     fn a_small_batch_does_not_keep_the_request_alive() {
         for start in [0, 1000, (1 << 20) - 200] {
             let batch = Bytes::from(vec![7; 1 << 20]).slice(start..start + 200);
-            let owned = Vec::from(own(batch));
+            let owned = Vec::from(into_mutable(batch));
             assert_eq!(owned, [7; 200]);
             assert!(owned.capacity() <= 400, "{}", owned.capacity());
         }
@@ -418,7 +432,7 @@ mod tests {
     fn a_batch_that_is_most_of_its_request_is_not_copied() {
         let batch = Bytes::from(vec![7; 1 << 20]).slice(60..(1 << 20) - 10);
         let start = batch.as_ptr();
-        let owned = own(batch);
+        let owned = into_mutable(batch);
         assert_eq!(owned.as_ptr(), start);
     }
 }

@@ -10,18 +10,18 @@ const POOLED_BYTES_MIN: usize = 64 << 10;
 
 #[derive(Debug)]
 pub(crate) struct BufferPool {
-    free: Mutex<Free>,
+    free: Mutex<FreeBuffers>,
     bytes_max: usize,
 }
 
 #[derive(Debug, Default)]
-struct Free {
+struct FreeBuffers {
     buffers: Vec<Vec<u8>>,
     bytes: usize,
 }
 
 /// A read buffer that returns to its pool when the last reference to its bytes is dropped.
-struct Pooled {
+struct PooledBuffer {
     buffer: Vec<u8>,
     pool: Arc<BufferPool>,
 }
@@ -42,7 +42,7 @@ impl BufferPool {
             let mut buffer = vec![0; len];
             return fill(&mut buffer).map(|filled| Bytes::from(buffer).slice(..filled));
         }
-        let mut pooled = Pooled { buffer: self.take(len), pool: self.clone() };
+        let mut pooled = PooledBuffer { buffer: self.take(len), pool: self.clone() };
         let filled = fill(&mut pooled.buffer[..len])?;
         Ok(Bytes::from_owner(pooled).slice(..filled))
     }
@@ -67,13 +67,13 @@ impl BufferPool {
     }
 }
 
-impl AsRef<[u8]> for Pooled {
+impl AsRef<[u8]> for PooledBuffer {
     fn as_ref(&self) -> &[u8] {
         &self.buffer
     }
 }
 
-impl Drop for Pooled {
+impl Drop for PooledBuffer {
     fn drop(&mut self) {
         let mut free = lock(&self.pool.free);
         if free.bytes + self.buffer.len() <= self.pool.bytes_max {
@@ -87,7 +87,7 @@ impl Drop for Pooled {
 mod tests {
     use super::*;
 
-    fn filled(pool: &Arc<BufferPool>, len: usize, value: u8) -> Bytes {
+    fn filled_buffer(pool: &Arc<BufferPool>, len: usize, value: u8) -> Bytes {
         pool.fill(len, |buffer| {
             buffer.fill(value);
             Ok::<_, ()>(len)
@@ -98,20 +98,20 @@ mod tests {
     #[test]
     fn a_buffer_is_reused_only_after_its_last_reader() {
         let pool = Arc::new(BufferPool::new(1 << 20));
-        let first = filled(&pool, 200_000, 1);
+        let first = filled_buffer(&pool, 200_000, 1);
         let (address, part) = (first.as_ptr(), first.slice(..10));
         drop(first);
-        let second = filled(&pool, 200_000, 2);
+        let second = filled_buffer(&pool, 200_000, 2);
         assert_eq!(part, [1; 10][..]);
         drop((second, part));
-        let third = filled(&pool, 150_000, 3);
+        let third = filled_buffer(&pool, 150_000, 3);
         assert_eq!((third.as_ptr(), third.len()), (address, 150_000));
     }
 
     #[test]
     fn the_pool_is_bounded() {
         let pool = Arc::new(BufferPool::new(1 << 20));
-        drop(Vec::from_iter((0..10).map(|_| filled(&pool, 300_000, 1))));
+        drop(Vec::from_iter((0..10).map(|_| filled_buffer(&pool, 300_000, 1))));
         assert_eq!(lock(&pool.free).bytes, 900_000);
         pool.clear();
         assert!(lock(&pool.free).buffers.is_empty());

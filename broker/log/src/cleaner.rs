@@ -4,7 +4,7 @@
 //!  cleanable()        measures the dirty section (under the partition's lock)
 //!  plan_cleaning()    selects the segments, and collects producer and transaction state
 //!  CleanPlan::begin   builds an OffsetMap of the dirty section, without the lock
-//!  Cleaning::copy_next copies the next few segments without their superseded records, likewise
+//!  CleanerRun::copy_next copies the next few segments without their superseded records, likewise
 //!  replace_segments() swaps that copy in, unless the log changed meanwhile
 //!  finish_cleaning()  moves the start of the dirty section, after the last copy
 //! ```
@@ -37,19 +37,19 @@ use std::path::PathBuf;
 
 use records::BatchError;
 
-pub use self::copying::Cleaning;
+pub use self::copying::CleanerRun;
 use crate::aborted::AbortLookup;
 use crate::config::LogConfig;
 use crate::directory;
 use crate::disk::{PlannedFile, StorageError};
 use crate::log::Log;
-use crate::removal::{Extent, Reason, Removal};
-use crate::segment::{Home, ScanError, Segment};
+use crate::removal::{RemovalExtent, RemovalReason, RemovalToken};
+use crate::segment::{LogLocation, ScanError, Segment};
 use crate::shared::FileId;
 
 /// How much of a compacted log could be cleaned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Cleanable {
+pub struct CleanableRange {
     /// The first offset that is not compacted yet, where the last cleaner run ended.
     pub first_dirty_offset: i64,
     /// Records at or above this offset may not be cleaned yet.
@@ -60,7 +60,7 @@ pub struct Cleanable {
     pub overdue: bool,
 }
 
-impl Cleanable {
+impl CleanableRange {
     /// The fraction of the cleanable bytes that is dirty.
     pub fn dirty_ratio(&self) -> f64 {
         match self.clean_bytes + self.dirty_bytes {
@@ -119,7 +119,7 @@ impl From<ScanError> for CleanError {
 
 /// A sealed segment that the cleaner reads and compacts.
 #[derive(Debug)]
-struct Source {
+struct SourceSegment {
     base_offset: i64,
     /// The base offset of the next segment in the log.
     end_offset: i64,
@@ -146,11 +146,11 @@ struct ActiveProducer {
 /// lock.
 #[derive(Debug)]
 pub struct CleanPlan {
-    home: Home,
+    location: LogLocation,
     config: LogConfig,
     /// The segments that the cleaner has yet to compact in this run.
-    sources: VecDeque<Source>,
-    cleanable: Cleanable,
+    sources: VecDeque<SourceSegment>,
+    cleanable: CleanableRange,
     producers: HashMap<i64, ActiveProducer>,
     aborts: AbortLookup,
     removal_bound: i64,
@@ -159,14 +159,14 @@ pub struct CleanPlan {
 
 /// A new segment, ready to replace consecutive old ones in [`Log::replace_segments`].
 #[derive(Debug)]
-pub struct Cleaned {
+pub struct CleanedSegment {
     pub(crate) sources: Vec<FileId>,
     pub(crate) segment: Segment,
     pub(crate) end_offset: i64,
     /// All tombstones and transaction markers that the cleaner removed are below this offset.
     pub(crate) purged_offset: i64,
     pub(crate) truncations: u32,
-    pub(crate) reason: Reason,
+    pub(crate) reason: RemovalReason,
 }
 
 /// Statistics on how much data one cleaner run read and retained.
@@ -181,13 +181,17 @@ pub struct CleanStatistics {
 impl Log {
     /// Computes the cleanable range of the log. It contains only whole segments below the last
     /// stable offset; otherwise the segment that contains that offset would be cleaned repeatedly.
-    pub fn cleanable(&self, high_watermark: i64, now_ms: i64) -> Result<Cleanable, StorageError> {
+    pub fn cleanable(
+        &self,
+        high_watermark: i64,
+        now_ms: i64,
+    ) -> Result<CleanableRange, StorageError> {
         let stable_offset = self.last_stable_offset(high_watermark);
         let known = self.log_start_offset..=self.log_end_offset;
         let cleaned_offset = self.cleaned_offset.filter(|offset| known.contains(offset));
         let first_dirty_offset = cleaned_offset.unwrap_or(self.log_start_offset);
         let mut first_uncleanable_offset = self.active_base_offset().min(stable_offset);
-        let mut cleanable = Cleanable {
+        let mut cleanable = CleanableRange {
             first_dirty_offset,
             first_uncleanable_offset,
             clean_bytes: 0,
@@ -205,7 +209,7 @@ impl Log {
                 continue;
             }
             if self.config.min_compaction_lag_ms > 0 {
-                let newest = segment.max_timestamp(&self.home)?;
+                let newest = segment.max_timestamp(&self.location)?;
                 let newest_ms = newest.map_or(segment.modified_ms, |max| max.timestamp);
                 if newest_ms > now_ms.saturating_sub(self.config.min_compaction_lag_ms) {
                     first_uncleanable_offset = segment.base_offset;
@@ -213,17 +217,21 @@ impl Log {
                 }
             }
             cleanable.dirty_bytes += u64::from(segment.size);
-            cleanable.overdue |= self.is_overdue(segment, now_ms)?;
+            cleanable.overdue |= self.exceeds_max_compaction_lag(segment, now_ms)?;
         }
         cleanable.first_uncleanable_offset = first_uncleanable_offset.max(first_dirty_offset);
         Ok(cleanable)
     }
 
-    fn is_overdue(&self, segment: &Segment, now_ms: i64) -> Result<bool, StorageError> {
+    fn exceeds_max_compaction_lag(
+        &self,
+        segment: &Segment,
+        now_ms: i64,
+    ) -> Result<bool, StorageError> {
         if self.config.max_compaction_lag_ms == i64::MAX || segment.size == 0 {
             return Ok(false);
         }
-        let first = match segment.scan(&self.home, 0)?.next_header() {
+        let first = match segment.scan(&self.location, 0)?.next_header() {
             Ok(first) => first.map(|(_, header)| header.max_timestamp).filter(|it| *it >= 0),
             Err(ScanError::Storage(error)) => return Err(error),
             Err(ScanError::Corrupt { .. }) => None,
@@ -234,18 +242,18 @@ impl Log {
 
     /// Selects the segments and collects the producer state for a cleaner run over the `cleanable`
     /// range.
-    pub fn plan_cleaning(&self, cleanable: Cleanable) -> Result<CleanPlan, StorageError> {
+    pub fn plan_cleaning(&self, cleanable: CleanableRange) -> Result<CleanPlan, StorageError> {
         let mut sources = VecDeque::new();
         for (index, pair) in self.segments.windows(2).enumerate() {
             let [segment, next] = pair else { continue };
             if segment.base_offset >= cleanable.first_uncleanable_offset {
                 break;
             }
-            sources.push_back(Source {
+            sources.push_back(SourceSegment {
                 base_offset: segment.base_offset,
                 end_offset: next.base_offset,
                 file_id: segment.file_id(),
-                file: PlannedFile::new(sources.len(), segment.log(&self.home)?),
+                file: PlannedFile::new(sources.len(), segment.log_file(&self.location)?),
                 size: segment.size,
                 index_bytes: segment.index_bytes(),
                 modified_ms: segment.modified_ms,
@@ -258,7 +266,7 @@ impl Log {
         });
         let end_offset = sources.back().map_or(0, |source| source.end_offset);
         Ok(CleanPlan {
-            home: self.home.clone(),
+            location: self.location.clone(),
             config: self.config.clone(),
             sources,
             cleanable,
@@ -271,10 +279,10 @@ impl Log {
 
     /// Replaces old segments with the compacted or repaired segment that was built from them. Sync
     /// the log's directory before the next call.
-    pub fn replace_segments(&mut self, cleaned: Cleaned) -> Result<(), CleanError> {
+    pub fn replace_segments(&mut self, cleaned: CleanedSegment) -> Result<(), CleanError> {
         let is_current = !self.has_failed && cleaned.truncations == self.truncations;
-        let range = self.range_of(&cleaned.sources).filter(|_| is_current);
-        let Cleaned { mut segment, end_offset, purged_offset, reason, .. } = cleaned;
+        let range = self.segment_range_of(&cleaned.sources).filter(|_| is_current);
+        let CleanedSegment { mut segment, end_offset, purged_offset, reason, .. } = cleaned;
         let purged_offset = self.compaction_offsets().purged.max(purged_offset);
         let prepared = range.ok_or(CleanError::Superseded).and_then(|range| {
             self.set_purged_offset(purged_offset)?;
@@ -283,7 +291,7 @@ impl Log {
         let range = match prepared {
             Ok(range) => range,
             Err(error) => {
-                segment.discard(&self.home)?;
+                segment.discard(&self.location)?;
                 return Err(error);
             }
         };
@@ -292,39 +300,42 @@ impl Log {
         self.has_failed = true;
         let delete_at_ms = self.unlink_time_ms();
         let extent = match reason {
-            Reason::Repaired => Extent::Corrupt(segment.base_offset, end_offset),
-            _ => Extent::Superseded(segment.base_offset, end_offset),
+            RemovalReason::Repaired => RemovalExtent::Corrupt(segment.base_offset, end_offset),
+            _ => RemovalExtent::Superseded(segment.base_offset, end_offset),
         };
-        let removal = Removal::begin(&self.home.directory, extent, reason);
-        segment.restage(&self.home, ".swap")?;
+        let removal = RemovalToken::begin(&self.location.directory, extent, reason);
+        segment.rename_for_stage(&self.location, ".swap")?;
         for old in &self.segments[range.clone()] {
             let kept = old.base_offset == segment.base_offset;
-            let retired =
-                old.retire(&self.home, if kept { &["snapshot"] } else { &[] }, &removal)?;
+            let retired = old.rename_as_deleted(
+                &self.location,
+                if kept { &["snapshot"] } else { &[] },
+                &removal,
+            )?;
             self.retired.extend(retired.into_iter().map(|path| (path, delete_at_ms)));
         }
-        segment.restage(&self.home, "")?;
+        segment.rename_for_stage(&self.location, "")?;
         self.segments.splice(range, [segment]);
         self.has_failed = false;
         self.directory_changes += 1;
-        self.tail.forget_before(end_offset);
+        self.tail.evict_before(end_offset);
         self.write_abort_checksums();
         Ok(())
     }
 
     /// Records how far the log is compacted, once a cleaner run has durably replaced all its
     /// segments. Returns the first dirty offset for the next run.
-    pub fn finish_cleaning(&mut self, cleaning: &Cleaning<'_>) -> Result<i64, CleanError> {
+    pub fn finish_cleaning(&mut self, cleaning: &CleanerRun<'_>) -> Result<i64, CleanError> {
         let end_offset = cleaning.cleaned_offset(self.truncations).ok_or(CleanError::Superseded)?;
         let compacted = self.compaction_offsets().compacted.max(end_offset);
-        self.compaction.set_compacted(&self.home.directory, compacted)?;
+        self.compaction.set_compacted(&self.location.directory, compacted)?;
         self.cleaned_offset = Some(end_offset);
         Ok(end_offset)
     }
 
     /// Returns the positions in `self.segments` of the consecutive segments with these file ids, or
     /// `None` if any of them has been deleted or replaced.
-    fn range_of(&self, sources: &[FileId]) -> Option<Range<usize>> {
+    fn segment_range_of(&self, sources: &[FileId]) -> Option<Range<usize>> {
         let source = sources.first()?;
         let first = self.segments.iter().position(|segment| segment.file_id() == *source)?;
         let range = first..first + sources.len();

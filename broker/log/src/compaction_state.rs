@@ -38,7 +38,7 @@ impl CompactionOffsets {
 
     /// Whether this log may have removed a tombstone or transaction marker, at or above `from`,
     /// that the `other` replica still needs because it has not compacted that far.
-    pub(crate) fn has_outrun(self, other: Self, from: i64) -> bool {
+    pub(crate) fn has_purged_beyond(self, other: Self, from: i64) -> bool {
         from < self.purged && other.compacted.max(other.purged) < self.purged
     }
 }
@@ -94,7 +94,12 @@ impl CompactionState {
     /// Accepts the cleaner checkpoint of a log that Kafka or an older release has compacted. Those
     /// programs do not record which tombstones and markers they removed, so assume that any below
     /// the checkpoint may be gone. The caller must first verify that the checkpoint is not stale.
-    pub(crate) fn adopt(&mut self, directory: &Path, cleaned_offset: i64, end_offset: i64) {
+    pub(crate) fn adopt_checkpoint(
+        &mut self,
+        directory: &Path,
+        cleaned_offset: i64,
+        end_offset: i64,
+    ) {
         self.offsets.compacted = self.offsets.compacted.max(cleaned_offset);
         let Some(foreign) = self.foreign_cleaned.take().filter(|it| *it <= end_offset) else {
             return;
@@ -117,7 +122,7 @@ impl CompactionState {
 
     /// Durably records that the log has offset gaps from another replica's compaction. Call it
     /// before appending a batch after such a gap.
-    pub(crate) fn copy_gap(&mut self, directory: &Path) -> Result<(), StorageError> {
+    pub(crate) fn mark_copied_gap(&mut self, directory: &Path) -> Result<(), StorageError> {
         if !self.has_copied_gaps {
             disk::write_new(&directory.join(COPIED_GAPS), &[])?;
             disk::sync_directory(directory)?;
@@ -135,7 +140,11 @@ impl CompactionState {
     /// Records that there are no offset gaps between the segments from `base_offset` on. Does
     /// nothing if `contiguous_from` is already set. Call it before rolling the segment at
     /// `base_offset`.
-    pub(crate) fn seal(&mut self, directory: &Path, base_offset: i64) -> Result<(), StorageError> {
+    pub(crate) fn mark_contiguous_from(
+        &mut self,
+        directory: &Path,
+        base_offset: i64,
+    ) -> Result<(), StorageError> {
         match self.contiguous_from {
             None => self.set_contiguous_from(directory, Some(base_offset)),
             Some(_) => Ok(()),
@@ -156,7 +165,7 @@ impl CompactionState {
         disk::sync_directory(directory)
     }
 
-    /// Durably sets [`CompactionOffsets::purged`].
+    /// Durably sets [`CompactionOffsets::last_purged_id`].
     pub(crate) fn set_purged(&mut self, directory: &Path, offset: i64) -> Result<(), StorageError> {
         if offset != self.offsets.purged {
             disk::write_offset(&directory.join(PURGED), offset)?;

@@ -82,7 +82,7 @@ impl LogConfig {
     };
 
     /// The maximum decompressed size of one batch.
-    pub(crate) fn inflated_bytes_max(&self) -> usize {
+    pub(crate) fn decompressed_bytes_max(&self) -> usize {
         // Allow 64 times `max.message.bytes`: enough for text, which compresses tenfold or more,
         // but not for a decompression bomb.
         (self.max_message_bytes as usize).saturating_mul(64).max(64 << 20)
@@ -90,7 +90,7 @@ impl LogConfig {
 
     /// The maximum decompressed size of a batch that is already in the log, which may have been
     /// accepted under a higher limit.
-    pub(crate) fn stored_inflated_bytes_max(&self) -> usize {
-        self.inflated_bytes_max().max(1 << 30)
+    pub(crate) fn stored_decompressed_bytes_max(&self) -> usize {
+        self.decompressed_bytes_max().max(1 << 30)
     }
 }

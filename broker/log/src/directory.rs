@@ -14,8 +14,10 @@ use crate::config::LogConfig;
 use crate::contiguity::is_deleted;
 use crate::disk::{self, DirectoryEntry, DiskFile, StorageError};
 use crate::log::LogError;
-use crate::removal::{Extent, Reason, Removal};
-use crate::segment::{FileSizes, Home, REPLACED_SUFFIXES, ScanError, Segment, end_of_batches};
+use crate::removal::{RemovalExtent, RemovalReason, RemovalToken};
+use crate::segment::{
+    FileSizes, LogLocation, REPLACED_SUFFIXES, ScanError, Segment, end_of_batches,
+};
 use crate::shared::segment_path;
 
 const METADATA: &str = "partition.metadata";
@@ -24,7 +26,7 @@ pub(crate) const SKIPPED: &str = "janus-skipped-offset";
 const CHECKPOINT_LIMIT: &str = "truncated-recovery-point";
 
 /// The kind of a partition directory, parsed from its name: a live `<topic>-<partition>`, a deleted
-/// log, or a stray (a log that is kept on disk but not served).
+/// log, or a stray.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PartitionDirectory {
     Partition {
@@ -69,13 +71,13 @@ pub(crate) fn retired_path(path: &Path, unique: Uuid, kind: &str) -> PathBuf {
 /// A backup of batches that were truncated from the log, in a file named `<start offset>-<end
 /// offset>-<time>.truncated`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct TailCopy {
+pub(crate) struct TruncationBackup {
     pub(crate) start_offset: i64,
     pub(crate) end_offset: i64,
     pub(crate) created_ms: i64,
 }
 
-impl TailCopy {
+impl TruncationBackup {
     fn parse(name: &str) -> Option<Self> {
         let mut numbers = name.strip_suffix(".truncated")?.splitn(3, '-');
         let mut next = || numbers.next()?.parse().ok();
@@ -103,15 +105,17 @@ impl Listing {
     }
 
     /// Lists the directory after cleaning up any interrupted deletion or compaction.
-    pub(crate) fn read(home: &Home) -> Result<Self, LogError> {
-        let entries = disk::list(&home.directory)?;
-        if !entries.iter().any(|entry| is_unfinished(&entry.name) || entry.name.ends_with(".swap"))
+    pub(crate) fn read(location: &LogLocation) -> Result<Self, LogError> {
+        let entries = disk::list(&location.directory)?;
+        if !entries
+            .iter()
+            .any(|entry| is_leftover_file(&entry.name) || entry.name.ends_with(".swap"))
         {
             return Ok(Self { entries, was_deleting: false });
         }
-        finish_swaps(home, &entries)?;
+        finish_swaps(location, &entries)?;
         let was_deleting = entries.iter().any(|entry| entry.name.ends_with(".log.deleted"));
-        Ok(Self { entries: disk::list(&home.directory)?, was_deleting })
+        Ok(Self { entries: disk::list(&location.directory)?, was_deleting })
     }
 
     pub(crate) fn has(&self, name: &str) -> bool {
@@ -122,13 +126,17 @@ impl Listing {
         self.entries.iter().map(|entry| entry.name.as_str())
     }
 
-    pub(crate) fn tail_copies(&self) -> Vec<TailCopy> {
-        self.entries.iter().filter_map(|entry| TailCopy::parse(&entry.name)).collect()
+    pub(crate) fn truncation_backups(&self) -> Vec<TruncationBackup> {
+        self.entries.iter().filter_map(|entry| TruncationBackup::parse(&entry.name)).collect()
     }
 
     /// Reads the offset stored in the file `name`, or returns `None` if there is no such file. A
     /// malformed file yields 0, the conservative value, which covers the whole log.
-    pub(crate) fn offset(&self, directory: &Path, name: &str) -> Result<Option<i64>, StorageError> {
+    pub(crate) fn read_offset_file(
+        &self,
+        directory: &Path,
+        name: &str,
+    ) -> Result<Option<i64>, StorageError> {
         if self.has(name) { disk::read_offset(&directory.join(name)) } else { Ok(None) }
     }
 
@@ -152,7 +160,7 @@ impl Listing {
 
     /// The base offset of the first segment that is unreadable because its `.log` path is a
     /// directory instead of a file.
-    pub(crate) fn unreadable(&self) -> Option<i64> {
+    pub(crate) fn first_unreadable_segment(&self) -> Option<i64> {
         let unreadable = self.entries.iter().filter(|entry| entry.is_directory);
         unreadable.filter_map(|entry| parse_name(&entry.name, "log")).min()
     }
@@ -160,7 +168,7 @@ impl Listing {
     /// Reads the `truncated-recovery-point` file, if a truncation wrote one. Its offset caps the
     /// log's checkpointed recovery point and cleaner offset.
     pub(crate) fn checkpoint_limit(&self, directory: &Path) -> Result<Option<i64>, LogError> {
-        Ok(self.offset(directory, CHECKPOINT_LIMIT)?)
+        Ok(self.read_offset_file(directory, CHECKPOINT_LIMIT)?)
     }
 
     /// Loads the segments in offset order, and rebuilds missing or incomplete indexes.
@@ -169,7 +177,7 @@ impl Listing {
     /// (`irreplaceable`). In that case the segment is kept, and only reads of it fail.
     pub(crate) fn segments(
         &self,
-        home: &Home,
+        location: &LogLocation,
         config: &LogConfig,
         irreplaceable: bool,
     ) -> Result<Vec<Segment>, LogError> {
@@ -183,7 +191,7 @@ impl Listing {
         let indexed = indexes.keys().chain(time_indexes.keys()).chain(abort_indexes.keys());
         for orphan in indexed.filter(|it| !logs.contains_key(it)) {
             for suffix in ["index", "timeindex", "txnindex"] {
-                disk::remove(&segment_path(&home.directory, *orphan, suffix))?;
+                disk::remove(&segment_path(&location.directory, *orphan, suffix))?;
             }
         }
         let mut segments = Vec::with_capacity(logs.len().max(1));
@@ -191,27 +199,27 @@ impl Listing {
             if log.is_directory && !irreplaceable {
                 let error = std::io::ErrorKind::IsADirectory.into();
                 return Err(
-                    StorageError::new("read", &home.directory.join(&log.name), error).into()
+                    StorageError::new("read", &location.directory.join(&log.name), error).into()
                 );
             }
             let len = |of: &BTreeMap<i64, &DirectoryEntry>| of.get(&base_offset).map(|it| it.len);
             let (index, time_index) = (len(&indexes), len(&time_indexes));
             let sizes = FileSizes {
-                log: size_of(&home.directory.join(&log.name), log.len)?,
+                log: checked_segment_size(&location.directory.join(&log.name), log.len)?,
                 index: index.unwrap_or(0),
                 time_index: time_index.unwrap_or(0),
             };
-            let mut segment = Segment::of_files(home, base_offset, sizes, log.modified_ms);
+            let mut segment = Segment::from_files(location, base_offset, sizes, log.modified_ms);
             let whole = |len: Option<u64>, entry: u64| len.is_some_and(|len| len % entry == 0);
             if sizes.log > 0 && !(whole(index, 8) && whole(time_index, 12)) {
-                match rebuild_indexes(&mut segment, home, config) {
+                match rebuild_indexes(&mut segment, location, config) {
                     Err(error) if irreplaceable => tracing::error!("{error}"),
                     rebuilt => rebuilt?,
                 }
             }
             if len(&abort_indexes).is_some_and(|len| len > 0) {
                 let next = logs.range(base_offset + 1..).next();
-                segment.load_aborts(home, next.map_or(i64::MAX, |(offset, _)| *offset))?;
+                segment.load_aborts(location, next.map_or(i64::MAX, |(offset, _)| *offset))?;
             }
             segments.push(segment);
         }
@@ -222,38 +230,38 @@ impl Listing {
 /// Rebuilds missing or incomplete indexes from the batch headers.
 fn rebuild_indexes(
     segment: &mut Segment,
-    home: &Home,
+    location: &LogLocation,
     config: &LogConfig,
 ) -> Result<(), StorageError> {
     tracing::info!(
-        directory = %home.directory.display(),
+        directory = %location.directory.display(),
         base_offset = segment.base_offset,
         "rebuilding missing indexes"
     );
-    segment.reset_indexes(home)?;
-    let mut scan = segment.scan(home, 0)?;
+    segment.reset_indexes(location)?;
+    let mut scan = segment.scan(location, 0)?;
     loop {
         match scan.next_header() {
-            Ok(Some((at, header))) if segment.spans(header.last_offset()) => {
+            Ok(Some((at, header))) if segment.can_index_offset(header.last_offset()) => {
                 segment.index_batch(&header, at, config.index_interval_bytes);
                 if header.is_control() {
-                    segment.invalidate_aborts(home)?;
+                    segment.invalidate_aborts(location)?;
                 }
             }
             Err(ScanError::Storage(error)) => return Err(error),
             // Stop indexing at an invalid batch. Log recovery or the first read of that batch
             // reports it.
-            Ok(_) | Err(ScanError::Corrupt { .. }) => return segment.seal(home),
+            Ok(_) | Err(ScanError::Corrupt { .. }) => return segment.seal(location),
         }
     }
 }
 
 /// Removes temporary files, and completes segment replacements that a crash interrupted. A `.swap`
 /// file is always complete, and the segments that it replaces may already be deleted.
-fn finish_swaps(home: &Home, entries: &[DirectoryEntry]) -> Result<(), LogError> {
-    let path = |name: &str| home.directory.join(name);
+fn finish_swaps(location: &LogLocation, entries: &[DirectoryEntry]) -> Result<(), LogError> {
+    let path = |name: &str| location.directory.join(name);
     for entry in entries {
-        if is_unfinished(&entry.name) {
+        if is_leftover_file(&entry.name) {
             disk::remove(&path(&entry.name))?;
         }
     }
@@ -262,19 +270,22 @@ fn finish_swaps(home: &Home, entries: &[DirectoryEntry]) -> Result<(), LogError>
     for swap in &swaps {
         mutants::reach(RecoveryPath::InterruptedSwap);
         let swapped = path(&format!("{swap:020}.log.swap"));
-        let end = end_of_file(&swapped, *swap)?.max(swap + 1);
-        let removal =
-            Removal::begin(&home.directory, Extent::Superseded(*swap, end), Reason::Compaction);
+        let end = segment_file_end_offset(&swapped, *swap)?.max(swap + 1);
+        let removal = RemovalToken::begin(
+            &location.directory,
+            RemovalExtent::Superseded(*swap, end),
+            RemovalReason::Compaction,
+        );
         if entries.iter().any(|entry| parse_name(&entry.name, "index.swap") == Some(*swap)) {
             // No `.swap` file has been renamed yet, so the `.txnindex` is the old segment's. Remove
             // it, because the cleaned segment may have no `.txnindex` to replace it.
-            disk::remove(&segment_path(&home.directory, *swap, "txnindex"))?;
+            disk::remove(&segment_path(&location.directory, *swap, "txnindex"))?;
         }
         for replaced in entries.iter().filter_map(|entry| parse_name(&entry.name, "log")) {
             if (*swap..end).contains(&replaced) {
                 for suffix in REPLACED_SUFFIXES {
                     disk::remove_records(
-                        &segment_path(&home.directory, replaced, suffix),
+                        &segment_path(&location.directory, replaced, suffix),
                         &removal,
                     )?;
                 }
@@ -291,7 +302,7 @@ fn finish_swaps(home: &Home, entries: &[DirectoryEntry]) -> Result<(), LogError>
             // was never committed, so delete the index file.
             match swaps.contains(&base_offset) {
                 true => {
-                    disk::rename(&swapped, &segment_path(&home.directory, base_offset, suffix))?
+                    disk::rename(&swapped, &segment_path(&location.directory, base_offset, suffix))?
                 }
                 false => disk::remove(&swapped)?,
             }
@@ -302,13 +313,13 @@ fn finish_swaps(home: &Home, entries: &[DirectoryEntry]) -> Result<(), LogError>
 
 /// Returns the offset after the last intact batch in a segment file. Skips corrupt bytes, because
 /// even a repaired segment may have other corrupt ranges.
-fn end_of_file(path: &Path, base_offset: i64) -> Result<i64, LogError> {
+fn segment_file_end_offset(path: &Path, base_offset: i64) -> Result<i64, LogError> {
     let file = Arc::new(DiskFile::open(path)?);
-    let size = size_of(path, file.len()?)?;
+    let size = checked_segment_size(path, file.len()?)?;
     Ok(end_of_batches(file, size, base_offset)?)
 }
 
-pub(crate) fn size_of(path: &Path, len: u64) -> Result<u32, LogError> {
+pub(crate) fn checked_segment_size(path: &Path, len: u64) -> Result<u32, LogError> {
     u32::try_from(len).map_err(|_| LogError::Unreadable {
         path: path.to_owned(),
         what: "the segment exceeds the maximum size of 4 GiB".into(),
@@ -399,6 +410,6 @@ fn checkpoint_limit_path(directory: &Path) -> PathBuf {
     directory.join(CHECKPOINT_LIMIT)
 }
 
-fn is_unfinished(name: &str) -> bool {
+fn is_leftover_file(name: &str) -> bool {
     is_deleted(name) || name.ends_with(".cleaned") || name.ends_with(".tmp")
 }

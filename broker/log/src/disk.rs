@@ -14,7 +14,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use bytes::Bytes;
 
 use crate::buffers::BufferPool;
-use crate::removal::{self, Removal};
+use crate::removal::{self, RemovalToken};
 
 /// A failed file system call. The replica is offline until its directory is reopened, and clients
 /// receive `KAFKA_STORAGE_ERROR`.
@@ -50,7 +50,7 @@ impl StorageError {
         Self { operation, path: path.to_owned(), source }
     }
 
-    pub(crate) fn of<'a>(
+    pub(crate) fn error_mapper<'a>(
         operation: &'static str,
         path: &'a Path,
     ) -> impl FnOnce(io::Error) -> Self + 'a {
@@ -106,7 +106,7 @@ impl DiskFile {
     }
 
     fn open_with(path: &Path, options: &OpenOptions) -> Result<Self> {
-        let file = options.open(path).map_err(StorageError::of("open", path))?;
+        let file = options.open(path).map_err(StorageError::error_mapper("open", path))?;
         Ok(Self { path: path.to_owned(), file, is_direct: false })
     }
 
@@ -144,7 +144,8 @@ impl DiskFile {
     }
 
     pub(crate) fn len(&self) -> Result<u64> {
-        let metadata = self.file.metadata().map_err(StorageError::of("inspect", &self.path))?;
+        let metadata =
+            self.file.metadata().map_err(StorageError::error_mapper("inspect", &self.path))?;
         Ok(metadata.len())
     }
 
@@ -177,7 +178,7 @@ impl DiskFile {
                 buffers.fill(len, |buffer| self.fill_from_cache(buffer, position))
             }
         };
-        read.map_err(StorageError::of("read", &self.path))
+        read.map_err(StorageError::error_mapper("read", &self.path))
     }
 
     fn fill(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
@@ -206,7 +207,9 @@ impl DiskFile {
     /// fresh memory costs more than the read.
     pub(crate) fn read_into(&self, mut used: Bytes, position: u64, len: usize) -> Result<Bytes> {
         if self.is_direct {
-            return self.read_direct(position, len).map_err(StorageError::of("read", &self.path));
+            return self
+                .read_direct(position, len)
+                .map_err(StorageError::error_mapper("read", &self.path));
         }
         let mut buffer = Vec::new();
         if used.is_unique() {
@@ -232,21 +235,23 @@ impl DiskFile {
 
     /// Writes all of `bytes` at `position`. After an error, any part of it may have been written.
     pub(crate) fn write_at(&self, position: u64, bytes: &[u8]) -> Result<()> {
-        self.file.write_all_at(bytes, position).map_err(StorageError::of("write to", &self.path))
+        self.file
+            .write_all_at(bytes, position)
+            .map_err(StorageError::error_mapper("write to", &self.path))
     }
 
     /// Truncates a file that holds no records, such as an index.
     pub(crate) fn truncate(&self, len: u64) -> Result<()> {
-        check_unprotected("truncate", &self.path)?;
+        check_holds_no_records("truncate", &self.path)?;
         self.set_len(len)
     }
 
-    pub(crate) fn truncate_records(&self, len: u64, _: &Removal) -> Result<()> {
+    pub(crate) fn truncate_records(&self, len: u64, _: &RemovalToken) -> Result<()> {
         self.set_len(len)
     }
 
     fn set_len(&self, len: u64) -> Result<()> {
-        self.file.set_len(len).map_err(StorageError::of("truncate", &self.path))
+        self.file.set_len(len).map_err(StorageError::error_mapper("truncate", &self.path))
     }
 
     /// Copies a range of bytes to a new file.
@@ -272,7 +277,7 @@ impl DiskFile {
     pub(crate) fn set_modified_ms(&self, modified_ms: i64) -> Result<()> {
         let since = Duration::from_millis(u64::try_from(modified_ms).unwrap_or(0));
         let modified = UNIX_EPOCH.checked_add(since).unwrap_or(UNIX_EPOCH);
-        self.file.set_modified(modified).map_err(StorageError::of("date", &self.path))
+        self.file.set_modified(modified).map_err(StorageError::error_mapper("date", &self.path))
     }
 
     /// Makes the next reads come from the disk. After a failed writeback Linux marks the pages
@@ -288,7 +293,7 @@ impl DiskFile {
 
     /// Makes contents and length durable (fdatasync).
     pub(crate) fn sync(&self) -> Result<()> {
-        self.file.sync_data().map_err(StorageError::of("sync", &self.path))
+        self.file.sync_data().map_err(StorageError::error_mapper("sync", &self.path))
     }
 }
 
@@ -374,7 +379,7 @@ pub(crate) fn create_directory(directory: &Path) -> Result<bool> {
     if directory.is_dir() {
         return Ok(false);
     }
-    fs::create_dir_all(directory).map_err(StorageError::of("create", directory))?;
+    fs::create_dir_all(directory).map_err(StorageError::error_mapper("create", directory))?;
     Ok(true)
 }
 
@@ -382,11 +387,11 @@ pub(crate) fn create_directory(directory: &Path) -> Result<bool> {
 pub fn sync_directory(directory: &Path) -> Result<()> {
     File::open(directory)
         .and_then(|directory| directory.sync_all())
-        .map_err(StorageError::of("sync", directory))
+        .map_err(StorageError::error_mapper("sync", directory))
 }
 
-fn check_unprotected(operation: &'static str, path: &Path) -> Result<()> {
-    if removal::is_protected(path) {
+fn check_holds_no_records(operation: &'static str, path: &Path) -> Result<()> {
+    if removal::holds_records(path) {
         let error = io::Error::other("it contains records, and no reason was given");
         return Err(StorageError::new(operation, path, error));
     }
@@ -394,22 +399,22 @@ fn check_unprotected(operation: &'static str, path: &Path) -> Result<()> {
 }
 
 /// Renames a file or directory that contains records, which removes them from the log.
-pub(crate) fn rename_records(from: &Path, to: &Path, _: &Removal) -> Result<()> {
-    fs::rename(from, to).map_err(StorageError::of("rename", from))
+pub(crate) fn rename_records(from: &Path, to: &Path, _: &RemovalToken) -> Result<()> {
+    fs::rename(from, to).map_err(StorageError::error_mapper("rename", from))
 }
 
 pub(crate) fn rename(from: &Path, to: &Path) -> Result<()> {
-    check_unprotected("rename", from)?;
-    fs::rename(from, to).map_err(StorageError::of("rename", from))
+    check_holds_no_records("rename", from)?;
+    fs::rename(from, to).map_err(StorageError::error_mapper("rename", from))
 }
 
 /// Removes a file that contains no records, if it exists.
 pub(crate) fn remove(path: &Path) -> Result<()> {
-    check_unprotected("remove", path)?;
+    check_holds_no_records("remove", path)?;
     unlink(path)
 }
 
-pub(crate) fn remove_records(path: &Path, _: &Removal) -> Result<()> {
+pub(crate) fn remove_records(path: &Path, _: &RemovalToken) -> Result<()> {
     unlink(path)
 }
 
@@ -423,7 +428,7 @@ fn unlink(path: &Path) -> Result<()> {
 }
 
 /// Removes a directory and everything in it; it may be gone already.
-pub(crate) fn remove_directory(directory: &Path, _: &Removal) -> Result<()> {
+pub(crate) fn remove_directory(directory: &Path, _: &RemovalToken) -> Result<()> {
     if directory.is_file() {
         return unlink(directory);
     }
@@ -459,30 +464,30 @@ pub(crate) fn write_offset(path: &Path, offset: i64) -> Result<()> {
 
 /// Replaces a small file so that a crash leaves the old contents or the new ones.
 pub(crate) fn write_atomically(path: &Path, contents: &[u8]) -> Result<()> {
-    let temporary = temporary(path);
+    let temporary = temporary_path(path);
     let written = File::create(&temporary).and_then(|mut file| {
         file.write_all(contents)?;
         file.sync_data()
     });
-    written.map_err(StorageError::of("write", &temporary))?;
+    written.map_err(StorageError::error_mapper("write", &temporary))?;
     rename(&temporary, path)
 }
 
 /// Writes a new small file without syncing. A process crash may leave it missing or empty. So may a
 /// power loss, if the file system persists the name but not the contents.
 pub(crate) fn write_new(path: &Path, contents: &[u8]) -> Result<()> {
-    fs::write(path, contents).map_err(StorageError::of("write", path))
+    fs::write(path, contents).map_err(StorageError::error_mapper("write", path))
 }
 
 /// Atomically replaces a small file without syncing, for files that may be lost in a power failure.
 /// A process crash leaves the old or the new contents.
 pub(crate) fn write_unsynced(path: &Path, contents: &[u8]) -> Result<()> {
-    let temporary = temporary(path);
-    fs::write(&temporary, contents).map_err(StorageError::of("write", &temporary))?;
+    let temporary = temporary_path(path);
+    fs::write(&temporary, contents).map_err(StorageError::error_mapper("write", &temporary))?;
     rename(&temporary, path)
 }
 
-fn temporary(path: &Path) -> PathBuf {
+fn temporary_path(path: &Path) -> PathBuf {
     let mut temporary = path.to_owned().into_os_string();
     temporary.push(".tmp");
     temporary.into()

@@ -37,7 +37,7 @@ struct Entry {
 /// A high watermark that was recorded since the last reboot. The page cache has survived since
 /// then, so the records below it cannot be torn writes, even if they were never flushed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Committed {
+pub struct PreCrashHighWatermark {
     pub offset: i64,
     /// The leader epoch of the last record below `offset`.
     pub epoch: i32,
@@ -84,14 +84,14 @@ impl HighWatermarks {
 
     /// The high watermark that the previous broker process recorded for a replica; `None` if the
     /// machine has rebooted since.
-    pub fn committed(&self, key: Key) -> Option<Committed> {
+    pub fn pre_crash_high_watermark(&self, key: Key) -> Option<PreCrashHighWatermark> {
         let entry = self.entries.get(&key).filter(|it| Some(it.boot_id) == self.boot_id)?;
-        Some(Committed { offset: entry.offset, epoch: entry.epoch })
+        Some(PreCrashHighWatermark { offset: entry.offset, epoch: entry.epoch })
     }
 
     /// Returns the stored high watermark of a closed log. `None` unless the leader epoch stored
     /// with it equals `last_epoch`, the epoch of the log's last record.
-    pub fn of_closed(&self, key: Key, last_epoch: Option<i32>) -> Option<i64> {
+    pub fn high_watermark_of_closed_log(&self, key: Key, last_epoch: Option<i32>) -> Option<i64> {
         self.entries.get(&key).filter(|it| Some(it.epoch) == last_epoch).map(|it| it.offset)
     }
 

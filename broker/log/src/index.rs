@@ -88,17 +88,17 @@ pub(crate) struct Index<E> {
 
 impl<E: IndexEntry> Index<E> {
     /// An index whose file has `len` bytes. A torn last entry is ignored and overwritten.
-    pub(crate) fn of_file(len: u64) -> Self {
+    pub(crate) fn from_file_len(len: u64) -> Self {
         let written = u32::try_from(len / E::BYTES as u64).unwrap_or(u32::MAX);
         Self { written, pending: Vec::new() }
     }
 
-    pub(crate) fn entries(&self) -> usize {
+    pub(crate) fn entry_count(&self) -> usize {
         self.written as usize + self.pending.len()
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.entries() * E::BYTES
+        self.entry_count() * E::BYTES
     }
 
     pub(crate) fn push(&mut self, entry: E) {

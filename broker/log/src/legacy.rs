@@ -46,6 +46,6 @@ pub(crate) fn message_at(
         return Ok(None);
     };
     let is_intact = position + header.size_bytes as u64 <= file.len()?
-        && header.matches(&file.read_at(position, header.size_bytes)?);
+        && header.crc_matches(&file.read_at(position, header.size_bytes)?);
     Ok(is_intact.then(|| LegacySegment { path: file.path().to_owned(), magic: header.magic }))
 }

@@ -12,7 +12,7 @@
 //! the rest. All I/O is blocking and goes through `disk`, and the wall-clock time is always an
 //! argument. A [`Log`] has one writer at a time, which its owner enforces with a lock. Slow
 //! operations are planned under that lock and executed without it: [`ColdRead`],
-//! [`TimestampSearch`], [`FlushPlan`], [`CleanPlan`], [`SegmentCheck`], [`Repair`].
+//! [`TimestampSearch`], [`FlushPlan`], [`CleanPlan`], [`SegmentScrub`], [`Repair`].
 //!
 //! Invariants:
 //! - Batches are stored in offset order. A segment ends at or before the next one's base offset,
@@ -22,7 +22,7 @@
 //! - `log_start_offset` and `recovery_point` are at most `log_end_offset`.
 //! - Records below the recovery point are synced, and so are their leader epochs. Recovery never
 //!   truncates them.
-//! - Records are removed only with a [`Reason`], which `removal` logs.
+//! - Records are removed only with a [`RemovalReason`], which `removal` logs.
 //! - A producer snapshot is written last: once the recovery point reaches it, everything below it
 //!   is on disk, indexes included, and is not read again when the log is opened.
 //! - The tail cache is contiguous, ends at the log end offset, and holds only batches that are also
@@ -86,28 +86,30 @@ mod verification;
 
 pub use abort_index::AbortedTransaction;
 pub use aborted::AbortLookup;
-pub use append::Appended;
+pub use append::AppendInfo;
 pub use append_error::{AppendError, RecordError, RecordErrors};
-pub use cleaner::{CleanError, CleanPlan, CleanStatistics, Cleanable, Cleaned, Cleaning};
+pub use cleaner::{
+    CleanError, CleanPlan, CleanStatistics, CleanableRange, CleanedSegment, CleanerRun,
+};
 pub use compaction_state::CompactionOffsets;
 pub use config::LogConfig;
 pub use directory::{PartitionDirectory, has_torn_topic_id, topic_id_of, write_topic_id};
 pub use disk::{StorageError, sync_directory};
 pub use epochs::EpochEntry;
-pub use high_watermarks::{Committed, HighWatermarkSlot, HighWatermarks};
+pub use high_watermarks::{HighWatermarkSlot, HighWatermarks, PreCrashHighWatermark};
 pub use host::{DiskSpace, Host};
 pub use legacy::{LegacySegment, find_legacy_segment};
 pub use log::{FlushPlan, Log, LogError};
 pub use offset_map::OffsetMap;
-pub use open::{Criticality, Recovery};
+pub use open::{RecoveryOptions, Replaceability};
 pub use producers::{ProducedBatch, ProducerError, ProducerState};
-pub use read::{ColdRead, Read, ReadError};
-pub use removal::Reason;
-pub use repair::{REPAIR_BYTES_MAX, RangeCopy, Repair, RepairError};
-pub use retention::{DeletedLog, Removed};
-pub use scrub::{CorruptRange, SegmentCheck};
+pub use read::{ColdRead, PlannedRead, ReadError};
+pub use removal::RemovalReason;
+pub use repair::{FetchedRange, REPAIR_BYTES_MAX, Repair, RepairError};
+pub use retention::{DeletedLog, RetentionResult};
+pub use scrub::{CorruptRange, SegmentScrub};
 pub use segment::ScanError;
-pub use shared::Shared;
+pub use shared::SharedLogResources;
 pub use timestamps::{TimestampOffset, TimestampSearch};
-pub use validate::Validated;
+pub use validate::ValidatedRecords;
 pub use verification::{TransactionalWrite, VerificationGuard};

@@ -12,20 +12,20 @@ use crate::abort_checksums::AbortChecksums;
 use crate::checkpoint::CheckpointError;
 use crate::compaction_state::{CompactionOffsets, CompactionState};
 use crate::config::LogConfig;
-use crate::directory::{self, TailCopy};
+use crate::directory::{self, TruncationBackup};
 use crate::disk::{self, DiskFile, PlannedFile, StorageError};
 use crate::epochs::{self, EpochEntry, Epochs};
 
 use crate::producers::{ProducerState, Producers};
-use crate::segment::{Home, ScanError, Segment};
+use crate::segment::{LogLocation, ScanError, Segment};
 use crate::shared::segment_path;
-use crate::tail::Tail;
+use crate::tail::TailCache;
 use crate::verification::Verifications;
 
 /// One partition's log, created by [`Log::open`].
 #[derive(Debug)]
 pub struct Log {
-    pub(crate) home: Home,
+    pub(crate) location: LogLocation,
     pub(crate) config: LogConfig,
     pub(crate) topic_id: Option<Uuid>,
     /// The log's segments, sorted by base offset. Never empty; the last is the active segment.
@@ -59,7 +59,7 @@ pub struct Log {
     pub(crate) snapshot_offset: i64,
     /// The checksums of the transaction indexes, as stored in their checksum file.
     pub(crate) abort_checksums: AbortChecksums,
-    pub(crate) tail: Arc<Tail>,
+    pub(crate) tail: Arc<TailCache>,
     /// When this process created the log, on the monotonic clock. `i64::MIN` if the log already
     /// existed or did not start at offset 0.
     pub(crate) created_ms: i64,
@@ -80,10 +80,10 @@ pub struct Log {
     pub(crate) truncation_flag: OnceLock<Arc<AtomicBool>>,
     /// Files renamed to `.deleted`, each with the monotonic time after which it may be unlinked.
     pub(crate) retired: Vec<(PathBuf, i64)>,
-    pub(crate) tail_copies: Vec<TailCopy>,
+    pub(crate) tail_copies: Vec<TruncationBackup>,
     /// Backups of truncated records (`.truncated` files) that are kept until this follower has
     /// fetched the same offsets from the leader again.
-    pub(crate) copies_until_fetched: Vec<TailCopy>,
+    pub(crate) copies_until_fetched: Vec<TruncationBackup>,
     /// The offset from which this log may be the only copy of committed records ([`Log::hold`]).
     pub(crate) hold: Option<i64>,
     /// Whether a write or sync has failed, leaving the state on disk unknown.
@@ -92,7 +92,7 @@ pub struct Log {
 
 /// A truncation point: the start of a batch in a segment file.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Cut {
+pub(crate) struct TruncationPoint {
     pub(crate) segment: usize,
     pub(crate) position: u32,
     pub(crate) offset: i64,
@@ -180,13 +180,13 @@ impl Log {
     /// compaction has removed. A follower calls this before it appends records from a leader that
     /// has removed some.
     pub fn set_purged_offset(&mut self, offset: i64) -> Result<(), StorageError> {
-        self.compaction.set_purged(&self.home.directory, offset)
+        self.compaction.set_purged(&self.location.directory, offset)
     }
 
     /// Conservatively records every offset that is missing from `record_set` as a tombstone or
     /// marker removed by the leader's cleaner. A follower calls this before appending, if its
     /// leader does not report how far it has removed tombstones.
-    pub fn assume_purged(&mut self, record_set: &[u8]) -> Result<(), StorageError> {
+    pub fn assume_gaps_purged(&mut self, record_set: &[u8]) -> Result<(), StorageError> {
         let (mut next_offset, mut purged) = (self.log_end_offset, self.compaction_offsets().purged);
         for (_, header) in records::batches(record_set).map_while(Result::ok) {
             if i64::from(header.records_count) < header.next_offset() - header.base_offset {
@@ -229,12 +229,12 @@ impl Log {
     }
 
     /// How many segments the log has, the active one included.
-    pub fn segments(&self) -> usize {
+    pub fn segment_count(&self) -> usize {
         self.segments.len()
     }
 
     pub fn directory(&self) -> &Path {
-        &self.home.directory
+        &self.location.directory
     }
 
     pub fn config(&self) -> &LogConfig {
@@ -256,12 +256,12 @@ impl Log {
         match self.topic_id {
             Some(found) if found == topic_id => Ok(()),
             Some(found) => Err(LogError::InconsistentTopicId {
-                directory: self.home.directory.clone(),
+                directory: self.location.directory.clone(),
                 found,
                 expected: topic_id,
             }),
             None => {
-                directory::write_topic_id(&self.home.directory, topic_id)?;
+                directory::write_topic_id(&self.location.directory, topic_id)?;
                 self.topic_id = Some(topic_id);
                 Ok(())
             }
@@ -325,42 +325,42 @@ impl Log {
         self.cleaned_offset = self.cleaned_offset.map(|offset| offset.min(end_offset));
         let corrected = self.checkpoint_limit.unwrap_or(self.checkpointed_offset);
         if end_offset < corrected {
-            directory::write_checkpoint_limit(&self.home.directory, end_offset)?;
+            directory::write_checkpoint_limit(&self.location.directory, end_offset)?;
             self.checkpoint_limit = Some(end_offset);
         }
         if self.first_corrupt_offset >= Some(end_offset) {
-            self.forget_corruption()?;
+            self.clear_corruption_marker()?;
         }
         let active_base_offset = self.active_base_offset();
-        self.compaction.truncate(&self.home.directory, active_base_offset, end_offset)
+        self.compaction.truncate(&self.location.directory, active_base_offset, end_offset)
     }
 
     /// Returns `Some` if the checkpoint files are stale after a truncation and must be rewritten.
-    /// The value is the log's truncation count, to pass to [`Self::checkpointed`] afterwards.
-    pub fn corrects_checkpoints(&self) -> Option<u32> {
+    /// The value is the log's truncation count, to pass to [`Self::on_checkpoints_written`] afterwards.
+    pub fn pending_checkpoint_correction(&self) -> Option<u32> {
         self.checkpoint_limit.map(|_| self.truncations)
     }
 
     /// Removes the `truncated-recovery-point` file, which overrides stale checkpoint files, once
     /// those have been rewritten. Does nothing if the log was truncated again after
-    /// [`Self::corrects_checkpoints`] returned `truncations`.
-    pub fn checkpointed(&mut self, truncations: u32) -> Result<(), StorageError> {
+    /// [`Self::pending_checkpoint_correction`] returned `truncations`.
+    pub fn on_checkpoints_written(&mut self, truncations: u32) -> Result<(), StorageError> {
         if truncations == self.truncations {
             self.checkpointed_offset = 0;
             if self.checkpoint_limit.take().is_some() {
-                directory::remove_checkpoint_limit(&self.home.directory)?;
+                directory::remove_checkpoint_limit(&self.location.directory)?;
             }
         }
         Ok(())
     }
 
     pub(crate) fn write_abort_checksums(&mut self) {
-        self.abort_checksums.update(&self.home.directory, &self.segments);
+        self.abort_checksums.update(&self.location.directory, &self.segments);
     }
 
     pub(crate) fn write_epochs(&mut self) -> Result<(), StorageError> {
         if self.epochs_unwritten {
-            self.epochs.write(&self.home.directory)?;
+            self.epochs.write(&self.location.directory)?;
             self.epochs_unwritten = false;
             self.epochs_unsynced = true;
         }
@@ -370,7 +370,7 @@ impl Log {
     /// Whether the oldest unsynced record is older than `flush.ms` allows.
     pub fn flush_is_due(&self) -> bool {
         self.unsynced_since_ms
-            .is_some_and(|since| self.home.monotonic_ms() - since >= self.config.flush_ms)
+            .is_some_and(|since| self.location.monotonic_ms() - since >= self.config.flush_ms)
     }
 
     /// Whether a sealed segment has records that are not synced.
@@ -387,25 +387,25 @@ impl Log {
     /// Syncs everything up to the log end. Returns the new recovery point.
     pub fn flush(&mut self) -> Result<i64, StorageError> {
         if let Some(plan) = self.plan_flush(self.log_end_offset)? {
-            self.execute(&plan)?;
+            self.execute_flush(&plan)?;
         }
         Ok(self.recovery_point)
     }
 
-    fn execute(&mut self, plan: &FlushPlan) -> Result<(), StorageError> {
+    fn execute_flush(&mut self, plan: &FlushPlan) -> Result<(), StorageError> {
         if let Err(error) = plan.execute() {
             // Take the log offline instead of retrying. After a failed sync the kernel may drop the
             // dirty pages, so a retry could succeed without writing them.
             self.has_failed |= !error.is_out_of_descriptors();
             return Err(error);
         }
-        self.flushed(plan);
+        self.on_flushed(plan);
         Ok(())
     }
 
     /// Plans a flush that moves the recovery point to `to`. Pass [`Self::active_base_offset`] to
     /// flush the sealed segments, or the log end offset to flush all. Execute the plan without the
-    /// partition's lock, then call [`Self::flushed`].
+    /// partition's lock, then call [`Self::on_flushed`].
     pub fn plan_flush(&mut self, to: i64) -> Result<Option<FlushPlan>, StorageError> {
         let to = to.min(self.log_end_offset);
         match to <= self.recovery_point {
@@ -417,12 +417,12 @@ impl Log {
     /// Whether a full flush is due: the log has been idle for `idle_ms`, and crash recovery would
     /// have to scan some of its records.
     pub fn needs_full_flush(&self, idle_ms: i64) -> bool {
-        self.needs_recovery_scan() && self.home.monotonic_ms() - self.idle_since_ms >= idle_ms
+        self.needs_recovery_scan() && self.location.monotonic_ms() - self.idle_since_ms >= idle_ms
     }
 
     /// Whether recovery after an unclean shutdown would scan records of this log.
     fn needs_recovery_scan(&self) -> bool {
-        self.active().size > 0 && self.snapshot_offset < self.log_end_offset
+        self.active_segment().size > 0 && self.snapshot_offset < self.log_end_offset
     }
 
     /// Whether everything is flushed and recovery would scan nothing. If so, no flush becomes due
@@ -432,10 +432,10 @@ impl Log {
     }
 
     /// Plans a flush of everything, including the indexes, so that the next startup reads almost
-    /// nothing even after a crash. [`Self::flushed`] then writes a producer snapshot, which tells
+    /// nothing even after a crash. [`Self::on_flushed`] then writes a producer snapshot, which tells
     /// recovery that it can skip these records.
     pub fn plan_full_flush(&mut self) -> Result<FlushPlan, StorageError> {
-        self.segments.last_mut().expect("a log has an active segment").seal(&self.home)?;
+        self.segments.last_mut().expect("a log has an active segment").seal(&self.location)?;
         self.plan_sync(self.log_end_offset, true)
     }
 
@@ -446,7 +446,10 @@ impl Log {
             .segments
             .partition_point(|segment| segment.base_offset < self.recovery_point)
             .saturating_sub(1);
-        self.segments.last_mut().expect("a log has an active segment").write_aborts(&self.home)?;
+        self.segments
+            .last_mut()
+            .expect("a log has an active segment")
+            .write_aborts(&self.location)?;
         let mut has_new_aborts = false;
         let mut files = Vec::new();
         let mut add = |file: Arc<DiskFile>| files.push(PlannedFile::new(files.len(), file));
@@ -454,33 +457,34 @@ impl Log {
             if segment.base_offset >= to {
                 break;
             }
-            add(segment.log(&self.home)?);
+            add(segment.log_file(&self.location)?);
             if segment.has_abort_from(self.recovery_point) {
-                add(segment.abort_file(&self.home)?);
+                add(segment.abort_file(&self.location)?);
                 has_new_aborts = true;
             }
             if is_full_flush || index + 1 < self.segments.len() {
-                segment.index_files(&self.home)?.into_iter().for_each(&mut add);
+                segment.index_files(&self.location)?.into_iter().for_each(&mut add);
             }
         }
         let names_unsynced = self.directory_synced < self.directory_changes;
         if names_unsynced && self.directory_synced == 0 && self.topic_id.is_some() {
-            add(directory::metadata_file(&self.home.directory)?.into());
+            add(directory::metadata_file(&self.location.directory)?.into());
         }
         let epochs = (self.epochs_unwritten || self.epochs_unsynced).then(|| self.epochs.clone());
         if let Some(epochs) = &epochs {
             // Write the leader epoch checkpoint now, under the partition's lock. If the background
             // flush wrote it later, it could overwrite newer epochs.
-            epochs.write(&self.home.directory)?;
+            epochs.write(&self.location.directory)?;
             (self.epochs_unwritten, self.epochs_unsynced) = (false, true);
-            files.push(PlannedFile::Open(epochs::file(&self.home.directory)?.into()));
+            files.push(PlannedFile::Open(epochs::file(&self.location.directory)?.into()));
         }
         let mut directories = Vec::new();
         if names_unsynced || has_new_aborts || epochs.is_some() {
-            directories.push(self.home.directory.clone());
+            directories.push(self.location.directory.clone());
         }
         // Sync the parent too, because the partition directory itself may be new.
-        directories.extend(self.home.directory.parent().filter(|_| names_unsynced).map(Into::into));
+        directories
+            .extend(self.location.directory.parent().filter(|_| names_unsynced).map(Into::into));
         Ok(FlushPlan {
             files,
             directories,
@@ -493,7 +497,7 @@ impl Log {
     }
 
     /// Advances the recovery point after the flush in `plan` has succeeded.
-    pub fn flushed(&mut self, plan: &FlushPlan) {
+    pub fn on_flushed(&mut self, plan: &FlushPlan) {
         // Do not advance the recovery point if the log was truncated since the flush was planned,
         // or if the log has failed. After a failed sync, a later sync can succeed although the
         // kernel has dropped the dirty pages.
@@ -525,18 +529,18 @@ impl Log {
             return Ok(());
         }
         self.write_abort_checksums();
-        self.producers.write_snapshot(&self.home.directory, offset)?;
+        self.producers.write_snapshot(&self.location.directory, offset)?;
         let before = std::mem::replace(&mut self.snapshot_offset, offset);
         let is_base = self.segments.binary_search_by_key(&before, |it| it.base_offset).is_ok();
         match before < 0 || before == offset || is_base {
             true => Ok(()),
-            false => disk::remove(&segment_path(&self.home.directory, before, "snapshot")),
+            false => disk::remove(&segment_path(&self.location.directory, before, "snapshot")),
         }
     }
 
     /// Takes the log offline after a [`FlushPlan`] failed. The log then rejects appends and cannot
     /// be closed cleanly.
-    pub fn failed(&mut self) {
+    pub fn mark_failed(&mut self) {
         self.has_failed = true;
     }
 
@@ -547,15 +551,15 @@ impl Log {
 
     /// Base offset of the active segment.
     pub fn active_base_offset(&self) -> i64 {
-        self.active().base_offset
+        self.active_segment().base_offset
     }
 
     /// Fails if appends would go to a file that another program has deleted or replaced.
     pub fn check_active_file(&self) -> Result<(), StorageError> {
-        self.active().check_file(&self.home)
+        self.active_segment().check_file(&self.location)
     }
 
-    pub(crate) fn active(&self) -> &Segment {
+    pub(crate) fn active_segment(&self) -> &Segment {
         self.segments.last().expect("a log has an active segment")
     }
 
@@ -564,19 +568,20 @@ impl Log {
     pub fn close(&mut self) -> Result<(), StorageError> {
         if self.has_failed {
             let earlier = std::io::Error::other("an earlier write or sync failed");
-            return Err(StorageError::new("close", &self.home.directory, earlier));
+            return Err(StorageError::new("close", &self.location.directory, earlier));
         }
-        let has_snapshot = self.active().size == 0 || self.snapshot_offset == self.log_end_offset;
+        let has_snapshot =
+            self.active_segment().size == 0 || self.snapshot_offset == self.log_end_offset;
         if !has_snapshot || self.recovery_point < self.log_end_offset {
             let plan = self.plan_full_flush()?;
-            self.execute(&plan)?;
+            self.execute_flush(&plan)?;
         }
         self.write_epochs()?;
         if self.snapshot_offset != self.log_end_offset {
             self.write_snapshot(self.log_end_offset)?;
         }
-        self.segments.last_mut().expect("a log has an active segment").seal(&self.home)?;
-        self.segments.iter().for_each(|segment| segment.close_files(&self.home));
+        self.segments.last_mut().expect("a log has an active segment").seal(&self.location)?;
+        self.segments.iter().for_each(|segment| segment.close_files(&self.location));
         self.tail.clear();
         for (path, _) in self.retired.drain(..) {
             disk::remove(&path)?;
@@ -587,7 +592,7 @@ impl Log {
 
 impl Drop for Log {
     fn drop(&mut self) {
-        self.segments.iter().for_each(|segment| segment.close_files(&self.home));
+        self.segments.iter().for_each(|segment| segment.close_files(&self.location));
         self.tail.clear();
     }
 }
@@ -610,7 +615,7 @@ pub struct FlushPlan {
 impl FlushPlan {
     /// Syncs the files. After an error the log directory is offline: the page cache may have lost
     /// data, so a successful retry would not prove durability. Report the error with
-    /// [`Log::failed`], unless the process only ran out of file descriptors.
+    /// [`Log::mark_failed`], unless the process only ran out of file descriptors.
     pub fn execute(&self) -> Result<(), StorageError> {
         for file in &self.files {
             file.open()?.map_or(Ok(()), |file| file.sync())?;
@@ -627,7 +632,7 @@ mod tests {
     fn an_idle_log_is_small() {
         // Count only the structs. A log also has small heap allocations, such as its directory path
         // and its segment list.
-        let bytes = size_of::<Log>() + size_of::<Segment>() + size_of::<Tail>();
+        let bytes = size_of::<Log>() + size_of::<Segment>() + size_of::<TailCache>();
         assert!(bytes < 1024, "{bytes} bytes");
     }
 }

@@ -10,13 +10,13 @@ use records::BatchHeader;
 
 use crate::disk::{self, StorageError};
 use crate::epochs::EpochEntry;
-use crate::segment::{Home, ScanError, Segment};
+use crate::segment::{LogLocation, ScanError, Segment};
 
 pub(crate) const FILE_NAME: &str = "janus-log-start-offset";
 
 /// Writes `offset` to `janus-log-start-offset`. Call it before writing the leader epoch checkpoint.
 /// An error is only logged, because deleting records must work on a full disk.
-pub(crate) fn record(directory: &Path, offset: i64) {
+pub(crate) fn persist(directory: &Path, offset: i64) {
     if let Err(error) =
         disk::write_unsynced(&directory.join(FILE_NAME), offset.to_string().as_bytes())
     {
@@ -29,10 +29,10 @@ pub(crate) fn record(directory: &Path, offset: i64) {
 /// The log start offset checkpoint is written only periodically, so it can be stale after a crash.
 /// The epochs are written immediately, and the first one starts at the log start offset, so any
 /// records before it were deleted.
-pub(crate) fn deleted_to(
+pub(crate) fn log_start_from_epochs(
     first: &EpochEntry,
     segment: &Segment,
-    home: &Home,
+    location: &LogLocation,
 ) -> Result<i64, StorageError> {
     if first.start_offset <= segment.base_offset {
         return Ok(0);
@@ -40,7 +40,7 @@ pub(crate) fn deleted_to(
     // Conclude that the log start offset had advanced only if the segment has a batch below the
     // first leader epoch's start. Otherwise compaction may have removed the earlier offsets.
     let lies_before = |header: &BatchHeader| header.base_offset < first.start_offset;
-    Ok(match segment.scan(home, 0)?.next_header() {
+    Ok(match segment.scan(location, 0)?.next_header() {
         Ok(Some((_, header))) if lies_before(&header) => first.start_offset,
         Err(ScanError::Storage(error)) => return Err(error),
         _ => 0,

@@ -8,7 +8,7 @@
 //! Recovery never truncates flushed records. If they are corrupt, the log fails to open, and its
 //! records are fetched from another replica. If no other replica has them, the corrupt batches are
 //! skipped instead. Recovery also skips corrupt batches below a high watermark recorded since the
-//! last reboot ([`Committed`]), because those cannot be torn writes.
+//! last reboot ([`PreCrashHighWatermark`]), because those cannot be torn writes.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -22,19 +22,19 @@ use crate::config::LogConfig;
 use crate::directory::{self, Listing};
 use crate::disk;
 use crate::epochs::{self, EpochEntry, Epochs};
-use crate::high_watermarks::Committed;
+use crate::high_watermarks::PreCrashHighWatermark;
 use crate::log::{Log, LogError};
-use crate::log_start::{self, deleted_to};
+use crate::log_start::{self, log_start_from_epochs};
 use crate::producers::Producers;
-use crate::removal::Reason;
-use crate::segment::{Home, ScanError, Segment};
-use crate::shared::Shared;
+use crate::removal::RemovalReason;
+use crate::segment::{LogLocation, ScanError, Segment};
+use crate::shared::SharedLogResources;
 use crate::verification::Verifications;
 
 /// The inputs for opening a log: its checkpointed offsets, and whether other replicas can replace
 /// its records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Recovery {
+pub struct RecoveryOptions {
     /// The checkpointed recovery point; 0 if the checkpoint has no entry for the log.
     pub recovery_point: i64,
     /// The checkpointed log start offset; 0 if the checkpoint has no entry for the log.
@@ -48,22 +48,22 @@ pub struct Recovery {
     pub clean_shutdown: bool,
     /// Whether other replicas can replace this log's records, which decides how recovery handles
     /// missing or corrupt ones.
-    pub criticality: Criticality,
+    pub replaceability: Replaceability,
     /// Whether the partition has other replicas. If so, the checkpointed log start offset is
     /// verified: if it were too high and this replica became leader, followers would delete
     /// records.
     pub replicated: bool,
     /// The high watermark from before a process crash. Recovery does not truncate at an invalid
     /// batch below it, but leaves the batch to be repaired from another replica.
-    pub committed: Option<Committed>,
+    pub committed: Option<PreCrashHighWatermark>,
 }
 
-impl Recovery {
+impl RecoveryOptions {
     /// Whether to ignore a checkpointed log start offset that is above the start of the first
     /// leader epoch. A replicated log ignores it, because it can get its start offset from the
     /// leader again. An unreplicated log ignores it only if it is beyond the log end, because the
     /// checkpoint may be the only durable evidence of a deletion.
-    fn distrusts_log_start(&self) -> bool {
+    fn ignores_checkpointed_log_start(&self) -> bool {
         self.replicated
             || self.clean_shutdown && (1..self.log_start_offset).contains(&self.recovery_point)
     }
@@ -72,7 +72,7 @@ impl Recovery {
 /// Whether other replicas can replace a log's records, which decides how recovery handles missing
 /// or corrupt ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Criticality {
+pub enum Replaceability {
     /// Other replicas have the records. A corrupt log fails to open, and records missing from the
     /// end of the log are fetched again.
     #[default]
@@ -90,29 +90,30 @@ impl Log {
     pub fn open(
         directory: &Path,
         config: LogConfig,
-        shared: Arc<Shared>,
-        mut recovery: Recovery,
+        shared: Arc<SharedLogResources>,
+        mut recovery: RecoveryOptions,
         now_ms: i64,
     ) -> Result<Self, LogError> {
-        let irreplaceable = recovery.criticality == Criticality::Irreplaceable;
+        let irreplaceable = recovery.replaceability == Replaceability::Irreplaceable;
         let is_new = recovery.topic_id.is_none() && disk::create_directory(directory)?;
-        let home = Home { directory: directory.to_owned(), shared };
-        let listing = if is_new { Listing::empty() } else { Listing::read(&home)? };
-        let mut segments = listing.segments(&home, &config, irreplaceable)?;
+        let location = LogLocation { directory: directory.to_owned(), shared };
+        let listing = if is_new { Listing::empty() } else { Listing::read(&location)? };
+        let mut segments = listing.segments(&location, &config, irreplaceable)?;
         let created = segments.is_empty();
         if created {
             let assigned =
                 if irreplaceable && !recovery.replicated { recovery.recovery_point } else { 0 };
             let begin = recovery.log_start_offset.max(assigned).max(0);
-            segments.push(Segment::create(&home, begin, now_ms)?);
+            segments.push(Segment::create(&location, begin, now_ms)?);
         }
         // Do not read the leader epoch checkpoint if it is too short to contain an entry.
         let has_epochs = listing.len_of(epochs::FILE_NAME) > epochs::EMPTY_FILE_BYTES;
         let mut epochs = if has_epochs { load_epochs(directory)? } else { None };
         let first_epoch = epochs.as_ref().and_then(|epochs| epochs.entries().first());
-        let deleted = first_epoch.map_or(Ok(0), |first| deleted_to(first, &segments[0], &home))?;
+        let deleted = first_epoch
+            .map_or(Ok(0), |first| log_start_from_epochs(first, &segments[0], &location))?;
         if recovery.replicated && deleted > recovery.log_start_offset.max(0) {
-            let recorded = listing.offset(directory, log_start::FILE_NAME)?.unwrap_or(0);
+            let recorded = listing.read_offset_file(directory, log_start::FILE_NAME)?.unwrap_or(0);
             if recorded < deleted {
                 tracing::warn!(
                     "{}: reading the leader epochs from the log, because no deletion explains why \
@@ -124,17 +125,18 @@ impl Log {
             }
         }
         let abort_checksums = AbortChecksums::read(directory, &listing)?;
-        abort_checksums.invalidate_changed(&home, &mut segments)?;
+        abort_checksums.invalidate_changed(&location, &mut segments)?;
         let mut log_start_offset = recovery.log_start_offset.max(segments[0].base_offset);
-        let skipped = listing.offset(directory, directory::SKIPPED)?;
-        let mut first_corrupt_offset = listing.unreadable().into_iter().chain(skipped).min();
+        let skipped = listing.read_offset_file(directory, directory::SKIPPED)?;
+        let mut first_corrupt_offset =
+            listing.first_unreadable_segment().into_iter().chain(skipped).min();
         if let Some(first) = epochs.as_ref().and_then(|epochs| epochs.entries().first()) {
             // Verify the log start offset against the start of the first leader epoch, which moves
             // with every deletion. A log start offset that is too high would make followers delete
             // records.
             let base_offset = segments[0].base_offset;
             let confirmed = first.start_offset.max(base_offset);
-            if log_start_offset > confirmed && recovery.distrusts_log_start() {
+            if log_start_offset > confirmed && recovery.ignores_checkpointed_log_start() {
                 tracing::warn!(
                     "{}: ignoring the checkpointed log start offset {log_start_offset}, because the \
                      leader epochs start at {confirmed}",
@@ -149,7 +151,7 @@ impl Log {
                     let directory = directory.to_owned();
                     return Err(LogError::MissingSegments { directory, from, to: base_offset });
                 }
-                segments.insert(0, Segment::create(&home, from, now_ms)?);
+                segments.insert(0, Segment::create(&location, from, now_ms)?);
                 (log_start_offset, first_corrupt_offset) = (from, Some(from));
                 // Raise the recovery point past the missing segments. Otherwise recovery would
                 // truncate the log there.
@@ -164,13 +166,13 @@ impl Log {
             &listing,
             recovery.cleaned_offset.map(|it| it.min(valid_to)),
         )?;
-        let monotonic_ms = home.monotonic_ms();
+        let monotonic_ms = location.monotonic_ms();
         let mut log = Self {
             topic_id: match recovery.topic_id {
                 None => listing.topic_id(directory)?,
                 known => known,
             },
-            home,
+            location,
             config,
             log_start_offset,
             log_end_offset: segments[0].base_offset,
@@ -200,13 +202,13 @@ impl Log {
             truncations: 0,
             truncation_flag: Default::default(),
             retired: Vec::new(),
-            tail_copies: listing.tail_copies(),
+            tail_copies: listing.truncation_backups(),
             copies_until_fetched: Vec::new(),
-            hold: listing.offset(directory, directory::HOLD)?,
+            hold: listing.read_offset_file(directory, directory::HOLD)?,
             has_failed: false,
         };
         if !is_new {
-            log.find_end(recovery, listing.snapshots())?;
+            log.load_end_offset_and_producers(recovery, listing.snapshots())?;
             log.rebuild_abort_indexes(irreplaceable)?;
             let missing = log.first_missing_segment(&abort_checksums)?;
             log.first_corrupt_offset = log.first_corrupt_offset.into_iter().chain(missing).min();
@@ -224,7 +226,11 @@ impl Log {
         // A cleaner offset beyond the log end offset is stale, so ignore it.
         log.cleaned_offset = cleaned_offset.filter(|it| *it <= log.log_end_offset);
         log.cleaned_offset = log.cleaned_offset.map(|offset| valid_to.min(offset));
-        log.compaction.adopt(directory, log.cleaned_offset.unwrap_or(0), log.log_end_offset);
+        log.compaction.adopt_checkpoint(
+            directory,
+            log.cleaned_offset.unwrap_or(0),
+            log.log_end_offset,
+        );
         // If the leader epoch checkpoint was lost, rebuild it from all segments, not only those
         // that recovery scanned. Missing early epochs would be taken to mean that their records
         // were deleted.
@@ -232,9 +238,9 @@ impl Log {
         let first = log.epochs.entries().first();
         if epochs_are_lost && first.is_none_or(|first| first.start_offset > begin) {
             let found = std::mem::take(&mut log.epochs);
-            match log.read_epochs() {
+            match log.rebuild_epochs() {
                 Err(error) if irreplaceable => tracing::error!("{error}"),
-                // Only warn about a corrupt batch: `read_epochs` has read the leader epochs before
+                // Only warn about a corrupt batch: `rebuild_epochs` has read the leader epochs before
                 // that batch, and the recovery scan has found those after it.
                 Err(error @ LogError::Corrupt { .. }) if found.last().is_some() => {
                     tracing::warn!("{error}");
@@ -247,7 +253,7 @@ impl Log {
         }
         log.epochs_unwritten |= log.epochs.truncate_end(log.log_end_offset);
         if log.log_start_offset > log.log_end_offset {
-            log.truncate_fully_and_start_at(log.log_start_offset, Reason::BelowLogStart)?;
+            log.truncate_fully_and_start_at(log.log_start_offset, RemovalReason::BelowLogStart)?;
         }
         log.epochs_unwritten |= log.epochs.truncate_start(log.log_start_offset);
         log.write_epochs()?;
@@ -262,13 +268,17 @@ impl Log {
     }
 
     /// Determines the log end offset and loads the producer state.
-    fn find_end(&mut self, recovery: Recovery, snapshots: Vec<i64>) -> Result<(), LogError> {
+    fn load_end_offset_and_producers(
+        &mut self,
+        recovery: RecoveryOptions,
+        snapshots: Vec<i64>,
+    ) -> Result<(), LogError> {
         if recovery.clean_shutdown {
             let active = self.segments.last_mut().expect("a log has an active segment");
-            match active.resume(&self.home) {
+            match active.prepare_for_appends(&self.location) {
                 Ok(end_offset) => {
                     self.log_end_offset = end_offset;
-                    active.truncate_aborts(&self.home, end_offset)?;
+                    active.truncate_aborts(&self.location, end_offset)?;
                     return self.load_producers(&snapshots);
                 }
                 Err(ScanError::Storage(error)) => return Err(error.into()),
@@ -278,7 +288,7 @@ impl Log {
             }
         }
         self.recover(
-            recovery.criticality == Criticality::Irreplaceable,
+            recovery.replaceability == Replaceability::Irreplaceable,
             recovery.committed,
             snapshots,
         )
@@ -288,13 +298,13 @@ impl Log {
     /// segment. The check runs when the log is opened. Otherwise a consumer would receive aborted
     /// records from earlier segments before any read reached the missing one.
     fn first_missing_segment(&self, checksums: &AbortChecksums) -> Result<Option<i64>, LogError> {
-        for offset in checksums.absent(&self.segments) {
+        for offset in checksums.missing_segments(&self.segments) {
             let index = self.segment_index(offset);
             if offset <= self.log_start_offset || !self.is_contiguous(index) {
                 continue;
             }
             // Check whether compaction has merged the missing segment into the previous one.
-            let mut scan = self.segments[index].scan_to(&self.home, offset)?;
+            let mut scan = self.segments[index].scan_from_offset(&self.location, offset)?;
             loop {
                 match scan.next_header() {
                     Ok(Some((_, header))) if header.last_offset() >= offset => break,
@@ -311,30 +321,31 @@ impl Log {
     /// without any sign of corruption in the files.
     fn check_recovery_point(
         &mut self,
-        Recovery { criticality, replicated, .. }: Recovery,
+        RecoveryOptions { replaceability, replicated, .. }: RecoveryOptions,
         now_ms: i64,
     ) -> Result<(), LogError> {
         if self.log_end_offset < self.recovery_point {
-            if criticality == Criticality::LeaderCandidate {
+            if replaceability == Replaceability::LeaderCandidate {
                 return Err(LogError::Short {
-                    directory: self.home.directory.clone(),
+                    directory: self.location.directory.clone(),
                     log_end_offset: self.log_end_offset,
                     recovery_point: self.recovery_point,
                 });
             }
             tracing::warn!(
-                directory = %self.home.directory.display(),
+                directory = %self.location.directory.display(),
                 log_end_offset = self.log_end_offset,
                 recovery_point = self.recovery_point,
                 "the log ends before its recovery point: records are missing"
             );
-            if criticality == Criticality::Irreplaceable {
+            if replaceability == Replaceability::Irreplaceable {
                 self.first_corrupt_offset.get_or_insert(self.log_end_offset);
                 self.log_end_offset = self.recovery_point;
                 self.roll(self.log_end_offset, now_ms)?;
                 if !replicated {
                     // No other replica can supply the lost records, so let reads skip the gap.
-                    self.compaction.allow_gaps_below(&self.home.directory, self.log_end_offset)?;
+                    self.compaction
+                        .allow_gaps_below(&self.location.directory, self.log_end_offset)?;
                 }
                 return Ok(());
             }
@@ -343,9 +354,9 @@ impl Log {
     }
 
     /// Rebuilds the leader epochs from the batches, for a missing or unreadable checkpoint.
-    fn read_epochs(&mut self) -> Result<(), LogError> {
+    fn rebuild_epochs(&mut self) -> Result<(), LogError> {
         for segment in &self.segments {
-            let mut scan = segment.scan(&self.home, 0)?;
+            let mut scan = segment.scan(&self.location, 0)?;
             while let Some((_, header)) = scan.next_header()? {
                 let (epoch, start_offset) = (header.partition_leader_epoch, header.base_offset);
                 let entry = EpochEntry { epoch, start_offset };

@@ -23,7 +23,7 @@ use records::{
 use crate::abort_index::AbortedTransaction;
 use crate::disk::{self, StorageError};
 use crate::shared::segment_path;
-use crate::unstable::Unstable;
+use crate::unstable::UnstableTransactions;
 
 /// The number of batches per producer that are cached for duplicate detection.
 const BATCHES_MAX: usize = 5;
@@ -81,7 +81,7 @@ impl ProducerState {
         self.batches.back().map_or(NO_SEQUENCE, |batch| batch.last_sequence)
     }
 
-    fn duplicate(&self, header: &BatchHeader) -> Option<ProducedBatch> {
+    fn find_duplicate(&self, header: &BatchHeader) -> Option<ProducedBatch> {
         let same = |batch: &&ProducedBatch| {
             batch.first_sequence() == header.base_sequence
                 && batch.last_sequence == header.last_sequence()
@@ -125,7 +125,7 @@ impl ProducerState {
 
     /// Whether the marker is a retry. Under KIP-890 a marker bumps the producer epoch, so one with
     /// the current epoch is a retry, unless the epoch has reached its maximum.
-    fn is_repeated(&self, marker: &Marker) -> bool {
+    fn is_marker_retry(&self, marker: &Marker) -> bool {
         let epoch = marker.producer_epoch;
         marker.bumps_epoch() && epoch == self.producer_epoch && epoch < i16::MAX
     }
@@ -133,9 +133,9 @@ impl ProducerState {
     /// Whether a transaction marker is stale. It is stale if it has an older producer epoch, or if
     /// it is a retry that arrives after the producer's next transaction has opened (KAFKA-19446). A
     /// retry that arrives before then is harmless (KAFKA-19999).
-    fn supersedes(&self, marker: &Marker) -> bool {
+    fn is_stale_marker(&self, marker: &Marker) -> bool {
         marker.producer_epoch < self.producer_epoch
-            || self.is_repeated(marker) && self.transaction_start.is_some()
+            || self.is_marker_retry(marker) && self.transaction_start.is_some()
     }
 
     fn add(&mut self, header: &BatchHeader, marker: Option<ControlRecord>, now_ms: i64) {
@@ -157,7 +157,7 @@ impl ProducerState {
             }
             return;
         }
-        self.remember(ProducedBatch {
+        self.cache_batch(ProducedBatch {
             last_sequence: header.last_sequence(),
             last_offset: header.last_offset(),
             offset_delta: header.last_offset_delta,
@@ -168,7 +168,7 @@ impl ProducerState {
         }
     }
 
-    fn remember(&mut self, batch: ProducedBatch) {
+    fn cache_batch(&mut self, batch: ProducedBatch) {
         if self.batches.len() == BATCHES_MAX {
             self.batches.pop_front();
         }
@@ -215,7 +215,7 @@ pub enum ProducerError {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Producers {
     states: HashMap<i64, ProducerState>,
-    pub(crate) unstable: Unstable,
+    pub(crate) unstable: UnstableTransactions,
 }
 
 impl Producers {
@@ -228,8 +228,8 @@ impl Producers {
     }
 
     /// Returns the already appended batch that `header` duplicates, if the producer is retrying.
-    pub(crate) fn duplicate(&self, header: &BatchHeader) -> Option<ProducedBatch> {
-        self.states.get(&header.producer_id)?.duplicate(header)
+    pub(crate) fn find_duplicate(&self, header: &BatchHeader) -> Option<ProducedBatch> {
+        self.states.get(&header.producer_id)?.find_duplicate(header)
     }
 
     /// Whether the producer has an open transaction in this epoch. Fails if the epoch is stale.
@@ -243,8 +243,8 @@ impl Producers {
         Ok(state.transaction_start.is_some() && state.producer_epoch == epoch)
     }
 
-    pub(crate) fn supersedes(&self, marker: &Marker) -> bool {
-        self.states.get(&marker.producer_id).is_some_and(|state| state.supersedes(marker))
+    pub(crate) fn is_stale_marker(&self, marker: &Marker) -> bool {
+        self.states.get(&marker.producer_id).is_some_and(|state| state.is_stale_marker(marker))
     }
 
     pub(crate) fn check_marker(&self, marker: &Marker) -> Result<(), ProducerError> {
@@ -253,8 +253,8 @@ impl Producers {
         let Some(state) = state.filter(|_| !mutants::active(Mutant::AcceptLateMarker)) else {
             return Ok(());
         };
-        if state.supersedes(marker)
-            || mutants::active(Mutant::RejectRepeatedMarker) && state.is_repeated(marker)
+        if state.is_stale_marker(marker)
+            || mutants::active(Mutant::RejectRepeatedMarker) && state.is_marker_retry(marker)
         {
             let current = state.producer_epoch;
             return Err(ProducerError::InvalidEpoch { producer_id, got: epoch, current });
@@ -408,9 +408,9 @@ impl Producers {
             state.coordinator_epoch = coordinator_epoch;
             state.last_timestamp = last_timestamp;
             state.transaction_start = (transaction_start >= 0).then_some(transaction_start);
-            last.into_iter().for_each(|batch| state.remember(batch));
+            last.into_iter().for_each(|batch| state.cache_batch(batch));
         }
-        let mut unstable = Unstable::default();
+        let mut unstable = UnstableTransactions::default();
         for state in states.values() {
             if let Some(first_offset) = state.transaction_start {
                 unstable.begin(first_offset, state.last_timestamp);

@@ -16,7 +16,7 @@ use crate::disk::{DiskFile, ReadMode, StorageError};
 use crate::epochs::Epochs;
 use crate::index::{Lookup, OffsetEntry};
 use crate::log::Log;
-use crate::segment::{ScanError, Scanner, gap_before, warn_of_corrupt_index};
+use crate::segment::{ScanError, Scanner, gap_error, warn_of_corrupt_index};
 
 /// The size of the reads that scan from an index entry to the requested offset.
 const SLACK_BYTES: usize = 16 * 1024;
@@ -28,7 +28,7 @@ const EXTENTS_MAX: usize = 2;
 
 /// The result of planning a read: cached batches, or a disk read to execute.
 #[derive(Debug)]
-pub enum Read {
+pub enum PlannedRead {
     /// Batches from the in-memory cache of recent appends, in order. Empty if there is nothing to
     /// read.
     Tail(Vec<Bytes>),
@@ -36,7 +36,7 @@ pub enum Read {
     Cold(ColdRead),
 }
 
-impl Read {
+impl PlannedRead {
     /// Returns the batches, reading them from disk if necessary.
     pub fn execute(self) -> Result<Vec<Bytes>, ReadError> {
         match self {
@@ -90,7 +90,7 @@ impl ReadBounds {
     /// Selects the batches in `bytes` that are within the read's offset and size limits. Returns
     /// their byte range, and whether the read may continue after `bytes`. `bytes` must start with a
     /// batch.
-    fn cut(&self, bytes: &[u8]) -> Result<(Range<usize>, bool), BatchError> {
+    fn select_batches(&self, bytes: &[u8]) -> Result<(Range<usize>, bool), BatchError> {
         let mut start = None;
         let mut end = 0;
         for batch in batches(bytes) {
@@ -128,14 +128,14 @@ impl Log {
         max_bytes: usize,
         limit_offset: i64,
         at_least_one_batch: bool,
-    ) -> Result<Read, ReadError> {
+    ) -> Result<PlannedRead, ReadError> {
         let (log_start_offset, log_end_offset) = (self.log_start_offset, self.log_end_offset);
         if from < log_start_offset || from > log_end_offset {
             return Err(ReadError::OffsetOutOfRange { from, log_start_offset, log_end_offset });
         }
         let limit_offset = limit_offset.min(log_end_offset);
         if from >= limit_offset || max_bytes == 0 && !at_least_one_batch {
-            return Ok(Read::Tail(Vec::new()));
+            return Ok(PlannedRead::Tail(Vec::new()));
         }
         let bounds = ReadBounds {
             from,
@@ -144,15 +144,15 @@ impl Log {
             at_least_one: at_least_one_batch,
         };
         match self.read_tail(bounds) {
-            Some(chunks) => Ok(Read::Tail(chunks)),
-            None => Ok(Read::Cold(self.plan_cold(bounds)?)),
+            Some(chunks) => Ok(PlannedRead::Tail(chunks)),
+            None => Ok(PlannedRead::Cold(self.plan_cold_read(bounds)?)),
         }
     }
 
     fn read_tail(&self, mut bounds: ReadBounds) -> Option<Vec<Bytes>> {
         let (from, limit_offset, bytes_max) = (bounds.from, bounds.limit_offset, bounds.bytes_max);
         let mut bytes = 0;
-        let entries = self.tail.from(from, |entry| {
+        let entries = self.tail.entries_from(from, |entry| {
             // Do not count the first cache entry toward the size limit if it starts before `from`,
             // because the read may return only part of it.
             let enough = bytes > bytes_max || entry.base_offset >= limit_offset;
@@ -167,7 +167,7 @@ impl Log {
             let (chunk, more) = match whole {
                 true => (entry.bytes, true),
                 false => {
-                    let cut = bounds.cut(&entry.bytes);
+                    let cut = bounds.select_batches(&entry.bytes);
                     let (range, more) = cut.expect("what is in the tail was checked before");
                     (entry.bytes.slice(range), more)
                 }
@@ -184,7 +184,7 @@ impl Log {
         Some(chunks)
     }
 
-    fn plan_cold(&self, bounds: ReadBounds) -> Result<ColdRead, StorageError> {
+    fn plan_cold_read(&self, bounds: ReadBounds) -> Result<ColdRead, StorageError> {
         let first = self
             .segments
             .partition_point(|segment| segment.base_offset <= bounds.from)
@@ -200,16 +200,16 @@ impl Log {
             let next = self.segments.get(index + 1);
             let end_offset = next.map_or(self.log_end_offset, |next| next.base_offset);
             let start = match extents.is_empty() {
-                true => segment.lookup(&self.home, bounds.from)?,
+                true => segment.lookup(&self.location, bounds.from)?,
                 false => Lookup::Known(None),
             };
-            let file = match segment.log(&self.home) {
+            let file = match segment.log_file(&self.location) {
                 // If this later segment cannot be opened, read only the first one. A read that
                 // starts in the later segment reports the error.
                 Err(_) if !extents.is_empty() => break,
                 file => file?,
             };
-            extents.push(Extent {
+            extents.push(SegmentExtent {
                 file,
                 start,
                 end: segment.size,
@@ -222,13 +222,13 @@ impl Log {
             }
         }
         let last_visible = (bounds.limit_offset <= self.segment_end_offset(first))
-            .then(|| self.segments[first].lookup(&self.home, bounds.limit_offset - 1).ok())
+            .then(|| self.segments[first].lookup(&self.location, bounds.limit_offset - 1).ok())
             .flatten();
         Ok(ColdRead {
             extents,
             last_visible,
             bounds,
-            buffers: self.home.shared.buffers.clone(),
+            buffers: self.location.shared.buffers.clone(),
             is_truncated: self.truncation_flag.get_or_init(Arc::default).clone(),
         })
     }
@@ -237,7 +237,7 @@ impl Log {
 /// A segment file for a disk read, limited to the batches that were complete when the read was
 /// planned.
 #[derive(Clone, Debug)]
-struct Extent {
+struct SegmentExtent {
     file: Arc<DiskFile>,
     /// The index lookup that yields the position at which to start scanning.
     start: Lookup<OffsetEntry>,
@@ -253,7 +253,7 @@ struct Extent {
 /// open, so that retention and compaction do not affect it.
 #[derive(Clone, Debug)]
 pub struct ColdRead {
-    extents: Vec<Extent>,
+    extents: Vec<SegmentExtent>,
     /// The index lookup for the last offset that the reader may see (`limit_offset - 1`). `None`
     /// unless that offset is in the first segment of the read.
     last_visible: Option<Lookup<OffsetEntry>>,
@@ -292,7 +292,7 @@ impl ColdRead {
     /// Returns `None` if all batches of the segment are below the requested offset.
     fn read_extent(
         &self,
-        extent: &Extent,
+        extent: &SegmentExtent,
         entry: Option<OffsetEntry>,
         mode: ReadMode<'_>,
     ) -> Result<Option<Bytes>, ReadError> {
@@ -308,23 +308,24 @@ impl ColdRead {
         let search_bytes =
             if bytes_max > SLACK_BYTES { SLACK_BYTES } else { bytes_max + SLACK_BYTES };
         let mut buffer = Buffer::new(extent, mode, from, start, search_bytes)?;
-        if indexed.is_some_and(|it| !buffer.ends_by(it)) {
+        if indexed.is_some_and(|it| !buffer.matches_index_entry(it)) {
             return self.read_without_index(extent, mode);
         }
         let mut offsets = extent.offsets.clone();
         let mut previous_at = buffer.at;
         let (first, passed) = loop {
             let passed = offsets.start;
-            let header = match buffer.header_in(&mut offsets) {
+            let header = match buffer.next_header_within(&mut offsets) {
                 Ok(Some(header)) => header,
                 Ok(None) if extent.is_contiguous && !offsets.is_empty() => {
-                    return Err(extent.corrupt(buffer.at, from, gap_before(offsets.end)));
+                    return Err(extent.corrupt(buffer.at, from, gap_error(offsets.end)));
                 }
                 Ok(None) => return Ok(None),
                 Err(error @ ReadError::Corrupt { .. })
                     if !matches!(mode, ReadMode::CachedOnly(_)) =>
                 {
-                    previous_at = extent.resume(previous_at, &offsets, from)?.ok_or(error)?;
+                    previous_at =
+                        extent.skip_corrupt_batch(previous_at, &offsets, from)?.ok_or(error)?;
                     buffer = Buffer::new(extent, mode, from, previous_at, search_bytes)?;
                     continue;
                 }
@@ -351,11 +352,11 @@ impl ColdRead {
             buffer.refill(wanted_bytes)?;
         }
         let bounds = ReadBounds { bytes_max, ..self.bounds };
-        let cut = bounds.cut(buffer.bytes());
+        let cut = bounds.select_batches(buffer.bytes());
         let (range, _) = cut.map_err(|error| extent.corrupt(buffer.at, from, error))?;
-        let checked = check(buffer.bytes().slice(range), extent, passed);
+        let checked = valid_prefix(buffer.bytes().slice(range), extent, passed);
         let (bytes, skip) = checked.map_err(|error| extent.corrupt(buffer.at, from, error))?;
-        let Some(Skip { position, offsets }) = skip else { return Ok(Some(bytes)) };
+        let Some(BatchAfterGap { position, offsets }) = skip else { return Ok(Some(bytes)) };
         // The last batch follows an offset gap, so check its base offset against the next batch. A
         // corrupt base offset would make the reader miss records, or get them at wrong offsets.
         let at = buffer.at;
@@ -376,7 +377,7 @@ impl ColdRead {
     /// of the batches then shows whether the index or the log is corrupt.
     fn read_without_index(
         &self,
-        extent: &Extent,
+        extent: &SegmentExtent,
         mode: ReadMode<'_>,
     ) -> Result<Option<Bytes>, ReadError> {
         if matches!(mode, ReadMode::CachedOnly(_)) {
@@ -391,7 +392,7 @@ impl ColdRead {
 
 /// A read buffer over a segment file, positioned at the start of a batch.
 struct Buffer<'a> {
-    extent: &'a Extent,
+    extent: &'a SegmentExtent,
     mode: ReadMode<'a>,
     /// The requested offset.
     from: i64,
@@ -403,7 +404,7 @@ struct Buffer<'a> {
 
 impl<'a> Buffer<'a> {
     fn new(
-        extent: &'a Extent,
+        extent: &'a SegmentExtent,
         mode: ReadMode<'a>,
         from: i64,
         at: u32,
@@ -443,9 +444,12 @@ impl<'a> Buffer<'a> {
 
     /// Returns the current batch's header, and advances `offsets` past the batch. A batch outside
     /// `offsets` is reported as corrupt.
-    fn header_in(&mut self, offsets: &mut Range<i64>) -> Result<Option<BatchHeader>, ReadError> {
+    fn next_header_within(
+        &mut self,
+        offsets: &mut Range<i64>,
+    ) -> Result<Option<BatchHeader>, ReadError> {
         let Some(header) = self.header()? else { return Ok(None) };
-        in_order(&header, offsets)
+        check_offset_order(&header, offsets)
             .map_err(|error| self.extent.corrupt(self.at, self.from, error))?;
         Ok(Some(header))
     }
@@ -456,7 +460,7 @@ impl<'a> Buffer<'a> {
     ///   append's last offset.
     /// - The batch starts at `indexed`. Such an entry is written for a batch that follows corrupt
     ///   bytes.
-    fn ends_by(&mut self, indexed: i64) -> bool {
+    fn matches_index_entry(&mut self, indexed: i64) -> bool {
         matches!(self.header(), Ok(Some(it)) if it.last_offset() <= indexed || it.base_offset == indexed)
     }
 
@@ -466,17 +470,19 @@ impl<'a> Buffer<'a> {
     }
 }
 
-impl Extent {
+impl SegmentExtent {
     /// Skips the corrupt batch at `position`, and returns the position of the next intact batch.
     /// `None` if there is none, or if the requested offset `from` may be in the skipped bytes.
-    fn resume(
+    fn skip_corrupt_batch(
         &self,
         position: u32,
         offsets: &Range<i64>,
         from: i64,
     ) -> Result<Option<u32>, StorageError> {
         let mut scan = Scanner::new(self.file.clone(), position, self.end);
-        scan.skip_corrupt(position, |header| in_order(header, &mut offsets.clone()).is_ok())?;
+        scan.skip_corrupt(position, |header| {
+            check_offset_order(header, &mut offsets.clone()).is_ok()
+        })?;
         let next = scan.next_header().ok().flatten();
         Ok(next.filter(|(_, header)| header.base_offset <= from).map(|(at, _)| at))
     }
@@ -490,7 +496,7 @@ impl Extent {
 }
 
 /// A batch that follows an offset gap, so its base offset must be checked against the next batch.
-struct Skip {
+struct BatchAfterGap {
     position: usize,
     /// The offsets of the gap and of the batch that follows it.
     offsets: Range<i64>,
@@ -499,16 +505,20 @@ struct Skip {
 /// Returns the batches before the first corrupt one, or an error if the first batch is corrupt.
 /// Also reports any offset gap before the last batch returned. `passed` is the end offset of the
 /// batch that precedes `bytes`.
-fn check(bytes: Bytes, extent: &Extent, passed: i64) -> Result<(Bytes, Option<Skip>), BatchError> {
+fn valid_prefix(
+    bytes: Bytes,
+    extent: &SegmentExtent,
+    passed: i64,
+) -> Result<(Bytes, Option<BatchAfterGap>), BatchError> {
     let (mut good, mut skip, mut offsets) = (0, None, extent.offsets.clone());
     for batch in batches(&bytes) {
         let checked = batch.and_then(|(range, header)| {
             header.check_crc(&bytes[range.clone()])?;
             extent.epochs.check(&header)?;
             let (previous_end, position) = (offsets.start, range.start);
-            in_order(&header, &mut offsets)?;
+            check_offset_order(&header, &mut offsets)?;
             skip = (header.base_offset > previous_end.max(passed))
-                .then_some(Skip { position, offsets: previous_end..offsets.start });
+                .then_some(BatchAfterGap { position, offsets: previous_end..offsets.start });
             Ok(range.end)
         });
         match checked {
@@ -522,7 +532,7 @@ fn check(bytes: Bytes, extent: &Extent, passed: i64) -> Result<(Bytes, Option<Sk
 
 /// Checks that a batch's offsets are within `left`, the segment's unread offsets, and advances
 /// `left` past the batch. This catches corrupt base offsets, which the CRC does not cover.
-fn in_order(header: &BatchHeader, left: &mut Range<i64>) -> Result<(), BatchError> {
+fn check_offset_order(header: &BatchHeader, left: &mut Range<i64>) -> Result<(), BatchError> {
     let offsets = header.base_offset..header.next_offset();
     if offsets.start < left.start || offsets.end > left.end {
         return Err(BatchError::Corrupt(format!("offsets {offsets:?} are outside {left:?}")));

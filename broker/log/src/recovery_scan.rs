@@ -7,12 +7,12 @@ use records::{BatchError, BatchHeader, ControlRecord};
 
 use crate::disk::StorageError;
 use crate::epochs::{EpochEntry, Epochs};
-use crate::high_watermarks::Committed;
+use crate::high_watermarks::PreCrashHighWatermark;
 use crate::legacy::{self, LegacySegment};
-use crate::log::{Cut, Log, LogError};
+use crate::log::{Log, LogError, TruncationPoint};
 use crate::producers::Producers;
-use crate::removal::{Extent, Reason, Removal};
-use crate::segment::{ScanError, Scanner, gap_before};
+use crate::removal::{RemovalExtent, RemovalReason, RemovalToken};
+use crate::segment::{ScanError, Scanner, gap_error};
 use crate::shared::segment_path;
 
 impl Log {
@@ -20,10 +20,10 @@ impl Log {
     pub(crate) fn recover(
         &mut self,
         irreplaceable: bool,
-        committed: Option<Committed>,
+        committed: Option<PreCrashHighWatermark>,
         snapshots: Vec<i64>,
     ) -> Result<(), LogError> {
-        let (first, mut position) = self.find_unsynced(&snapshots)?;
+        let (first, mut position) = self.find_scan_start(&snapshots)?;
         match self.load_producers(&snapshots) {
             Err(error) if irreplaceable => tracing::error!("{error}"),
             loaded => loaded?,
@@ -42,7 +42,7 @@ impl Log {
     /// segment that contains the recovery point, the scan skips the batches below a producer
     /// snapshot. A snapshot is written only after those batches and their index entries are on
     /// disk.
-    fn find_unsynced(&mut self, snapshots: &[i64]) -> Result<(usize, u32), LogError> {
+    fn find_scan_start(&mut self, snapshots: &[i64]) -> Result<(usize, u32), LogError> {
         let synced = self.recovery_point;
         let first = self
             .segments
@@ -52,8 +52,8 @@ impl Log {
         self.log_end_offset = segment.base_offset;
         let covered = snapshots.iter().rev().copied().find(|offset| *offset <= synced);
         if let Some(offset) = covered.filter(|offset| *offset > segment.base_offset)
-            && Producers::read_snapshot(&self.home.directory, offset)?.is_some()
-            && let Some(position) = segment.resume_at(&self.home, offset)?
+            && Producers::read_snapshot(&self.location.directory, offset)?.is_some()
+            && let Some(position) = segment.prepare_recovery_scan(&self.location, offset)?
         {
             self.log_end_offset = offset;
             return Ok((first, position));
@@ -68,25 +68,25 @@ impl Log {
         index: usize,
         position: u32,
         irreplaceable: bool,
-        committed: Option<Committed>,
-    ) -> Result<Option<Torn>, LogError> {
+        committed: Option<PreCrashHighWatermark>,
+    ) -> Result<Option<TornWrite>, LogError> {
         let interval_bytes = self.config.index_interval_bytes;
         let limit = self.segments.get(index + 1).map_or(i64::MAX, |next| next.base_offset);
         let segment = &mut self.segments[index];
         self.log_end_offset = self.log_end_offset.max(segment.base_offset);
-        segment.truncate_aborts(&self.home, self.log_end_offset)?;
-        if segment.is_blank() && limit == i64::MAX {
+        segment.truncate_aborts(&self.location, self.log_end_offset)?;
+        if segment.has_only_empty_files() && limit == i64::MAX {
             // Skip recovery of an empty log to speed up startup: a broker may have tens of
             // thousands.
             return Ok(None);
         }
         if position < segment.size {
-            segment.log(&self.home)?.drop_cached_pages()?;
+            segment.log_file(&self.location)?.drop_cached_pages()?;
         }
         if position == 0 {
-            segment.reset_indexes(&self.home)?;
+            segment.reset_indexes(&self.location)?;
         }
-        let mut scan = segment.scan(&self.home, position)?;
+        let mut scan = segment.scan(&self.location, position)?;
         let (mut after_corruption, mut ends_corrupt) = (false, false);
         let torn = loop {
             let position = scan.position();
@@ -94,7 +94,7 @@ impl Log {
             let fits = |header: &BatchHeader| {
                 header.base_offset >= end_offset
                     && header.next_offset() <= limit
-                    && segment.spans(header.last_offset())
+                    && segment.can_index_offset(header.last_offset())
             };
             let (header, batch) = match next_confirmed_batch(&mut scan, end_offset, fits) {
                 Ok(Some(found)) => found,
@@ -108,7 +108,7 @@ impl Log {
                     // replica has it. In those cases the batch cannot be torn, so skip it and keep
                     // the later records.
                     if !(irreplaceable && is_flushed || committed.is_some()) {
-                        break Some(Torn { position, error });
+                        break Some(TornWrite { position, error });
                     }
                     after_corruption = scan.skip_corrupt(position, fits)?;
                     if let Some(committed) = committed {
@@ -121,7 +121,7 @@ impl Log {
                             committed,
                         )?;
                         let Some(epoch) = epoch.filter(|_| has_more) else {
-                            break Some(Torn { position, error });
+                            break Some(TornWrite { position, error });
                         };
                         self.epochs_unwritten |= self
                             .epochs
@@ -146,20 +146,23 @@ impl Log {
             self.epochs_unwritten |= self.epochs.insert_newer(epoch);
             let marker = header.is_control().then(|| ControlRecord::of_batch(&batch)).flatten();
             if let Some(aborted) = self.producers.update(&header, marker, self.appended_ms) {
-                segment.append_abort(&self.home, aborted)?;
+                segment.append_abort(&self.location, aborted)?;
             }
         };
         if position < segment.size {
             // Sync the transaction index now: the scan may have rewritten entries below the
             // recovery point, and no later flush covers them.
-            segment.sync_aborts(&self.home)?;
+            segment.sync_aborts(&self.location)?;
         }
-        let torn =
-            if ends_corrupt { torn } else { torn.or_else(|| self.lost_end(index, irreplaceable)) };
+        let torn = if ends_corrupt {
+            torn
+        } else {
+            torn.or_else(|| self.detect_lost_tail(index, irreplaceable))
+        };
         match index + 1 == self.segments.len() || torn.is_some() {
-            true => self.segments[index].write_indexes(&self.home)?,
+            true => self.segments[index].write_indexes(&self.location)?,
             false => {
-                self.segments[index].seal(&self.home)?;
+                self.segments[index].seal(&self.location)?;
                 let next = self.segments[index + 1].base_offset;
                 self.write_snapshot(next)?;
             }
@@ -170,7 +173,7 @@ impl Log {
     /// Detects a segment whose unflushed last batches were lost in a power failure, from the offset
     /// gap before the next segment. A gap is ignored if compaction by Kafka or an older release may
     /// have left it, or if it exceeds the offset range of one segment.
-    fn lost_end(&mut self, index: usize, irreplaceable: bool) -> Option<Torn> {
+    fn detect_lost_tail(&mut self, index: usize, irreplaceable: bool) -> Option<TornWrite> {
         let (end, next) = (self.log_end_offset, self.segments.get(index + 1)?.base_offset);
         let is_contiguous =
             self.is_contiguous(index) || !self.may_have_gaps() && next - end <= i64::from(i32::MAX);
@@ -186,16 +189,16 @@ impl Log {
             return None;
         }
         let position = self.segments[index].size;
-        let path = segment_path(&self.home.directory, self.segments[index].base_offset, "log");
-        let error = gap_before(next);
-        Some(Torn {
+        let path = segment_path(&self.location.directory, self.segments[index].base_offset, "log");
+        let error = gap_error(next);
+        Some(TornWrite {
             position,
             error: ScanError::Corrupt { path, position: position.into(), error },
         })
     }
 
-    fn truncate_torn(&mut self, index: usize, torn: Torn) -> Result<(), LogError> {
-        let file = self.segments[index].log(&self.home)?;
+    fn truncate_torn(&mut self, index: usize, torn: TornWrite) -> Result<(), LogError> {
+        let file = self.segments[index].log_file(&self.location)?;
         if let Some(LegacySegment { path, magic }) =
             legacy::message_at(&file, torn.position.into())?
         {
@@ -209,15 +212,22 @@ impl Log {
             return Err(torn.error.into());
         }
         tracing::warn!(
-            directory = %self.home.directory.display(),
+            directory = %self.location.directory.display(),
             offset = self.log_end_offset,
             error = %torn.error,
             "truncating an incomplete batch after an unclean shutdown"
         );
         mutants::reach(RecoveryPath::TornTail);
-        let cut = Cut { segment: index, position: torn.position, offset: self.log_end_offset };
-        let removal =
-            Removal::begin(&self.home.directory, Extent::From(cut.offset), Reason::TornTail);
+        let cut = TruncationPoint {
+            segment: index,
+            position: torn.position,
+            offset: self.log_end_offset,
+        };
+        let removal = RemovalToken::begin(
+            &self.location.directory,
+            RemovalExtent::From(cut.offset),
+            RemovalReason::TornTail,
+        );
         Ok(self.truncate_files(cut, &removal)?)
     }
 }
@@ -230,7 +240,7 @@ fn epoch_of_skipped(
     position: u32,
     offset: i64,
     epochs: &Epochs,
-    committed: Committed,
+    committed: PreCrashHighWatermark,
 ) -> Result<Option<i32>, StorageError> {
     let end = scan.position();
     let mut header_at = |at| {
@@ -297,7 +307,7 @@ fn next_valid_batch(
 }
 
 /// The position in a segment at which recovery found no valid batch, and the reason.
-struct Torn {
+struct TornWrite {
     position: u32,
     error: ScanError,
 }

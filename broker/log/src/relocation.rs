@@ -16,7 +16,7 @@ use crate::contiguity::is_deleted;
 use crate::directory::{self, PartitionDirectory};
 use crate::disk::{self, DiskFile, StorageError};
 use crate::log::Log;
-use crate::removal::{Extent, Reason, Removal};
+use crate::removal::{RemovalExtent, RemovalReason, RemovalToken};
 use crate::retention::DeletedLog;
 
 /// The name of a marker file in a future log (the copy made to move a log between log directories).
@@ -31,12 +31,12 @@ const SETTLED_MS: i64 = 2000;
 
 /// A callback that receives the size of each block copied while a log is moved. It can throttle or
 /// stop the copying.
-pub type Pace<'a> = &'a mut dyn FnMut(u64) -> ControlFlow<()>;
+pub type ThrottleCallback<'a> = &'a mut dyn FnMut(u64) -> ControlFlow<()>;
 
 /// The sizes of a log's segments at one point in time. They limit how much one copy pass writes to
 /// the future log.
 #[derive(Debug)]
-pub struct Pass {
+pub struct CopyPass {
     source: PathBuf,
     /// The size of each segment's complete batches, by file name.
     segments: BTreeMap<String, u64>,
@@ -56,11 +56,11 @@ pub struct FutureLog {
 }
 
 impl Log {
-    pub fn plan_pass(&self) -> Pass {
+    pub fn plan_copy_pass(&self) -> CopyPass {
         let segments = self.segments.iter();
         let segments = segments.map(|it| (format!("{:020}.log", it.base_offset), it.size.into()));
-        let source = self.home.directory.clone();
-        Pass { source, segments: segments.collect(), truncations: self.truncations }
+        let source = self.location.directory.clone();
+        CopyPass { source, segments: segments.collect(), truncations: self.truncations }
     }
 
     /// Copies the remaining data to the future log, and durably marks that copy as complete. After
@@ -71,7 +71,7 @@ impl Log {
         now_ms: i64,
     ) -> Result<(), StorageError> {
         self.close()?;
-        future.copy(&self.plan_pass(), now_ms, true, &mut |_| ControlFlow::Continue(()))?;
+        future.copy(&self.plan_copy_pass(), now_ms, true, &mut |_| ControlFlow::Continue(()))?;
         disk::write_atomically(
             &future.path.join(MARKER),
             (future.name.clone() + COMPLETE).as_bytes(),
@@ -89,9 +89,9 @@ impl Log {
         unique: Uuid,
     ) -> Result<DeletedLog, StorageError> {
         self.has_failed = true;
-        let original = DeletedLog::rename(&self.home.directory, unique, Reason::Moved)?;
-        sync_parent(&self.home.directory)?;
-        self.home.directory = promote(&future.path, &future.name)?;
+        let original = DeletedLog::rename(&self.location.directory, unique, RemovalReason::Moved)?;
+        sync_parent(&self.location.directory)?;
+        self.location.directory = promote(&future.path, &future.name)?;
         self.has_failed = false;
         Ok(original)
     }
@@ -114,11 +114,11 @@ impl FutureLog {
     /// Copies what has changed since the last pass. Returns the bytes copied from `.log` files.
     pub fn catch_up(
         &mut self,
-        pass: &Pass,
+        pass: &CopyPass,
         now_ms: i64,
-        pace: Pace<'_>,
+        throttle: ThrottleCallback<'_>,
     ) -> Result<u64, StorageError> {
-        self.copy(pass, now_ms, false, pace)
+        self.copy(pass, now_ms, false, throttle)
     }
 
     pub fn discard(self) -> Result<(), StorageError> {
@@ -127,10 +127,10 @@ impl FutureLog {
 
     fn copy(
         &mut self,
-        pass: &Pass,
+        pass: &CopyPass,
         now_ms: i64,
         is_last: bool,
-        pace: Pace<'_>,
+        throttle: ThrottleCallback<'_>,
     ) -> Result<u64, StorageError> {
         if std::mem::replace(&mut self.truncations, pass.truncations) != pass.truncations {
             self.copied.clear();
@@ -144,7 +144,7 @@ impl FutureLog {
                 let path = self.path.join(&stale.name);
                 disk::remove_records(
                     &path,
-                    &Removal::begin(&path, Extent::All, Reason::Interrupted),
+                    &RemovalToken::begin(&path, RemovalExtent::All, RemovalReason::Interrupted),
                 )?;
                 self.copied.remove(&stale.name);
             }
@@ -164,11 +164,15 @@ impl FutureLog {
             };
             if known.is_none() || !range.is_empty() || range.start == 0 {
                 let (from, to) = (pass.source.join(&file.name), self.path.join(&file.name));
-                match copy_range(&from, &to, range.clone(), file.modified_ms, pace) {
+                match copy_range(&from, &to, range.clone(), file.modified_ms, throttle) {
                     Ok(ControlFlow::Continue(())) => {}
                     Ok(ControlFlow::Break(())) => break,
                     // Skip a source file that retention or a truncation has removed meanwhile.
-                    Err(error) if !is_last && error.path == from && is_gone(&error) => continue,
+                    Err(error)
+                        if !is_last && error.path == from && is_missing_or_truncated(&error) =>
+                    {
+                        continue;
+                    }
                     Err(error) => return Err(error),
                 }
             }
@@ -181,7 +185,7 @@ impl FutureLog {
     }
 }
 
-fn is_gone(error: &StorageError) -> bool {
+fn is_missing_or_truncated(error: &StorageError) -> bool {
     matches!(error.source.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof)
 }
 
@@ -191,7 +195,7 @@ fn copy_range(
     to: &Path,
     range: Range<u64>,
     modified_ms: i64,
-    pace: Pace<'_>,
+    throttle: ThrottleCallback<'_>,
 ) -> Result<ControlFlow<()>, StorageError> {
     let source = DiskFile::open(from)?;
     let target = if range.start == 0 { DiskFile::create(to)? } else { DiskFile::open(to)? };
@@ -202,7 +206,7 @@ fn copy_range(
             return Err(StorageError::new("read", from, ErrorKind::UnexpectedEof.into()));
         }
         target.write_at(position, &block)?;
-        if pace(len).is_break() {
+        if throttle(len).is_break() {
             return Ok(ControlFlow::Break(()));
         }
     }
@@ -213,17 +217,17 @@ fn copy_range(
 
 /// A future log left on disk because the broker stopped during a move between log directories.
 #[derive(Debug)]
-pub struct Interrupted {
+pub struct InterruptedMove {
     path: PathBuf,
     /// The directory name of the log that was being moved.
     pub name: String,
     pub is_complete: bool,
 }
 
-impl Interrupted {
+impl InterruptedMove {
     /// Recognizes `path` as the future log of an interrupted move between log directories. Returns
     /// `None` for any other directory, including future logs that Apache Kafka created.
-    pub fn at(path: PathBuf) -> Result<Option<Self>, StorageError> {
+    pub fn from_path(path: PathBuf) -> Result<Option<Self>, StorageError> {
         if !path.to_string_lossy().ends_with("-future") || !path.is_dir() {
             return Ok(None);
         }
@@ -260,7 +264,7 @@ fn discard(future: &Path) -> Result<(), StorageError> {
     let deleted = PathBuf::from(format!("{}-delete", name.trim_end_matches("-future")));
     disk::rename(future, &deleted)?;
     sync_parent(&deleted)?;
-    DeletedLog::left_at(deleted).remove()
+    DeletedLog::from_renamed_directory(deleted).remove()
 }
 
 fn sync_parent(path: &Path) -> Result<(), StorageError> {

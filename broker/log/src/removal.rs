@@ -1,7 +1,7 @@
 //! The single path through which records are deleted from disk.
 //!
-//! Every function that deletes or shortens a file of records takes a [`Removal`] token. Creating
-//! that token requires a [`Reason`], which is logged. The other functions of the `disk` module
+//! Every function that deletes or shortens a file of records takes a [`RemovalToken`] token. Creating
+//! that token requires a [`RemovalReason`], which is logged. The other functions of the `disk` module
 //! reject files of records. A source lint test keeps the rest of the broker from deleting such
 //! files directly.
 
@@ -10,9 +10,8 @@ use std::path::Path;
 
 use mutants::Mutant;
 
-/// Why records are removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reason {
+pub enum RemovalReason {
     RetentionTime,
     RetentionSize,
     DeleteRecords,
@@ -36,10 +35,9 @@ pub enum Reason {
     /// The leader has removed tombstones or markers that this follower never fetched, so the
     /// follower fetches the whole log again.
     MissedPurge,
-    /// The records were durably copied to a stray, a log that is kept on disk but not served.
+    /// The records were durably copied to a stray.
     KeptAsStray,
-    /// A stray (a log kept on disk but not served) is removed, because its records were durably
-    /// restored to their partition's log.
+    /// A stray is removed, because its records were durably restored to their partition's log.
     Restored,
     TopicDeleted,
     Reassigned,
@@ -55,17 +53,17 @@ pub enum Reason {
     CopyExpired,
 }
 
-impl Reason {
+impl RemovalReason {
     /// Whether records removed for this reason are first backed up in a `.truncated` file. The
     /// backup is made when the broker can only presume that the records are uncommitted or intact
     /// on another replica.
-    pub(crate) fn keeps_copy(self) -> bool {
+    pub(crate) fn keeps_backup(self) -> bool {
         matches!(self, Self::Diverged | Self::TornTail)
             || self == Self::Corrupt && !mutants::active(Mutant::TruncateCorrupt)
     }
 }
 
-impl fmt::Display for Reason {
+impl fmt::Display for RemovalReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::RetentionTime => "retention.ms exceeded",
@@ -94,7 +92,7 @@ impl fmt::Display for Reason {
 }
 
 /// The range of records that a removal covers.
-pub(crate) enum Extent {
+pub(crate) enum RemovalExtent {
     /// The records in the offset range `[start, end)`.
     Offsets(i64, i64),
     /// The records that compaction removes between these two offsets.
@@ -108,7 +106,7 @@ pub(crate) enum Extent {
     All,
 }
 
-impl fmt::Display for Extent {
+impl fmt::Display for RemovalExtent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Offsets(from, to) => write!(f, "offsets [{from}, {to})"),
@@ -124,23 +122,23 @@ impl fmt::Display for Extent {
 /// A token that functions require before they delete records. Creating it logs the removal and its
 /// reason.
 #[derive(Debug)]
-pub(crate) struct Removal {
-    reason: Reason,
+pub(crate) struct RemovalToken {
+    reason: RemovalReason,
 }
 
-impl Removal {
-    pub(crate) fn begin(path: &Path, extent: Extent, reason: Reason) -> Self {
+impl RemovalToken {
+    pub(crate) fn begin(path: &Path, extent: RemovalExtent, reason: RemovalReason) -> Self {
         tracing::info!("removing {extent} of {}: {reason}", path.display());
         Self { reason }
     }
 
-    pub(crate) fn reason(&self) -> Reason {
+    pub(crate) fn reason(&self) -> RemovalReason {
         self.reason
     }
 }
 
-/// Whether the file holds records, so that changing it requires a [`Removal`]. A `.deleted` file is
+/// Whether the file holds records, so that changing it requires a [`RemovalToken`]. A `.deleted` file is
 /// exempt, because renaming it already required one.
-pub(crate) fn is_protected(path: &Path) -> bool {
+pub(crate) fn holds_records(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "log" || extension == "truncated")
 }

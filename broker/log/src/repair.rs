@@ -17,15 +17,17 @@ use mutants::RecoveryPath;
 use records::{BatchError, BatchHeader, HEADER_BYTES, batches};
 
 use crate::abort_index::AbortedTransaction;
-use crate::cleaner::{CleanError, Cleaned};
+use crate::cleaner::{CleanError, CleanedSegment};
 use crate::compaction_state::CompactionOffsets;
 use crate::config::LogConfig;
 use crate::directory;
 use crate::disk::{self, DiskFile, StorageError};
 use crate::log::{Log, LogError};
-use crate::removal::Reason;
+use crate::removal::RemovalReason;
 use crate::scrub::CorruptRange;
-use crate::segment::{Found, Home, IntactBatches, Segment, end_of_batches, valid_batches};
+use crate::segment::{
+    IntactBatches, LogLocation, ScanItem, Segment, end_of_batches, valid_batches,
+};
 use crate::shared::{FileId, segment_path};
 
 /// The maximum number of bytes that one repair step replaces. A larger range takes several steps.
@@ -34,7 +36,7 @@ const BLOCK_BYTES: u32 = 1 << 20;
 
 /// Consecutive batches fetched from another replica to repair a corrupt range of this log.
 #[derive(Clone, Debug, Default)]
-pub struct RangeCopy {
+pub struct FetchedRange {
     pub batches: Bytes,
     /// How far the replica that supplied the batches has compacted its log.
     pub compaction: CompactionOffsets,
@@ -72,17 +74,17 @@ pub enum RepairError {
 /// The disk I/O that completes the repair of a corrupt segment. It runs without the partition's
 /// lock. The log must not be compacted or moved meanwhile.
 #[derive(Debug)]
-pub struct Repair(Step);
+pub struct Repair(RepairAction);
 
 #[derive(Debug)]
-enum Step {
+enum RepairAction {
     Sync(Arc<DiskFile>),
-    Rewrite(Box<Rewrite>),
+    Rewrite(Box<SegmentRewrite>),
 }
 
 #[derive(Debug)]
-struct Rewrite {
-    home: Home,
+struct SegmentRewrite {
+    location: LogLocation,
     config: LogConfig,
     source: Arc<DiskFile>,
     file_id: FileId,
@@ -121,22 +123,22 @@ impl Log {
     pub fn begin_repair(
         &mut self,
         range: &CorruptRange,
-        copy: &RangeCopy,
+        copy: &FetchedRange,
         now_ms: i64,
     ) -> Result<Repair, RepairError> {
-        if self.has_failed || !self.has_range(range) {
+        if self.has_failed || !self.still_has_range(range) {
             return Err(RepairError::Superseded);
         }
         let replacement = self.verify(range, copy)?;
         let index = self.segment_index(range.segment);
-        let source = self.segments[index].log(&self.home)?;
+        let source = self.segments[index].log_file(&self.location)?;
         // If the other replica's batches match the surviving bytes of the corrupt batches,
         // overwrite the corrupt batches in place. This is safe regardless of how the two logs were
         // compacted. The next corruption scan finds any part that is still missing.
-        if let Some(recognized) = recognized_start(&source, range, &replacement.batches)? {
+        if let Some(recognized) = matching_prefix(&source, range, &replacement.batches)? {
             source.write_at(range.bytes.start.into(), &recognized)?;
             mutants::reach(RecoveryPath::RepairInPlace);
-            return Ok(Repair(Step::Sync(source)));
+            return Ok(Repair(RepairAction::Sync(source)));
         }
         let may_have_gaps = self.may_have_gaps() || copy.compaction != CompactionOffsets::default();
         if let Some(offset) = replacement.first_gap_end.filter(|_| !may_have_gaps) {
@@ -144,14 +146,16 @@ impl Log {
         }
         let (needed, own) = (self.needed_offsets(range), self.compaction_offsets());
         if !needed.is_empty()
-            && (own.has_outrun(copy.compaction, needed.start)
-                || copy.compaction.has_outrun(own, needed.start))
+            && (own.has_purged_beyond(copy.compaction, needed.start)
+                || copy.compaction.has_purged_beyond(own, needed.start))
         {
             return Err(RepairError::CompactedDifferently);
         }
         if replacement.is_complete {
             self.check_removal(&source, range, &replacement, copy.compaction)?;
-        } else if stored_start(&source, range, replacement.batches.len())? == replacement.batches {
+        } else if read_range_prefix(&source, range, replacement.batches.len())?
+            == replacement.batches
+        {
             return Err(RepairError::Incomplete(replacement.offsets.end));
         }
         if !needed.is_empty() {
@@ -162,22 +166,26 @@ impl Log {
             if replacement.offsets.end < self.segment_end_offset(index)
                 && range.bytes.end == self.segments[index].size
             {
-                self.compaction.allow_gaps_below(&self.home.directory, range.offsets.end)?;
+                self.compaction.allow_gaps_below(&self.location.directory, range.offsets.end)?;
             }
             mutants::reach(RecoveryPath::RepairInPlace);
-            return Ok(Repair(Step::Sync(source)));
+            return Ok(Repair(RepairAction::Sync(source)));
         }
         self.plan_rewrite(index, range, replacement, now_ms)
     }
 
     /// Searches another replica's batches (`copy`) for an intact version of the first batches of
     /// the corrupt `range`. Unlike in [`Self::begin_repair`], `copy` may start at any offset.
-    pub fn recognize(&self, range: &CorruptRange, copy: &RangeCopy) -> Option<RangeCopy> {
+    pub fn find_matching_batches(
+        &self,
+        range: &CorruptRange,
+        copy: &FetchedRange,
+    ) -> Option<FetchedRange> {
         let index = self.segment_index(range.segment);
-        let file = self.segments[index].log(&self.home).ok()?;
-        let stored = stored_start(&file, range, REPAIR_BYTES_MAX).ok()?;
-        if let Some(batches) = with_second_corrected(&stored, range, &copy.batches) {
-            return Some(RangeCopy { batches, ..*copy });
+        let file = self.segments[index].log_file(&self.location).ok()?;
+        let stored = read_range_prefix(&file, range, REPAIR_BYTES_MAX).ok()?;
+        if let Some(batches) = with_second_base_offset_corrected(&stored, range, &copy.batches) {
+            return Some(FetchedRange { batches, ..*copy });
         }
         // Check whether the corrupt range looks like an empty batch at the end of the segment.
         // Compaction keeps the last batch's header even if it removes all of its records.
@@ -190,13 +198,17 @@ impl Log {
         let mut inside = all.filter(|(_, header)| range.offsets.contains(&header.base_offset));
         let (bytes, _) = inside.find(|(bytes, header)| {
             is_last_batch && header.next_offset() == range.offsets.end
-                || recognized_start(&file, range, &copy.batches.slice(bytes.clone()))
+                || matching_prefix(&file, range, &copy.batches.slice(bytes.clone()))
                     .is_ok_and(|it| it.is_some())
         })?;
-        Some(RangeCopy { batches: copy.batches.slice(bytes), ..*copy })
+        Some(FetchedRange { batches: copy.batches.slice(bytes), ..*copy })
     }
 
-    fn verify(&self, range: &CorruptRange, copy: &RangeCopy) -> Result<Replacement, RepairError> {
+    fn verify(
+        &self,
+        range: &CorruptRange,
+        copy: &FetchedRange,
+    ) -> Result<Replacement, RepairError> {
         let needed = self.needed_offsets(range);
         let mut first_gap_end = None;
         let (mut end, mut next_offset, mut markers) = (0, range.offsets.start, Vec::new());
@@ -287,7 +299,7 @@ impl Log {
         range: &CorruptRange,
         other: CompactionOffsets,
     ) -> Result<(), StorageError> {
-        let (directory, own) = (&self.home.directory, self.compaction.offsets());
+        let (directory, own) = (&self.location.directory, self.compaction.offsets());
         let compacted = own.compacted.min(other.compacted.max(range.offsets.start));
         self.compaction.set_compacted(directory, compacted)?;
         self.cleaned_offset = self.cleaned_offset.map(|offset| offset.min(compacted));
@@ -306,7 +318,7 @@ impl Log {
         if needed > u32::MAX.into() {
             return Err(RepairError::TooLarge);
         }
-        let free = self.home.spare_bytes();
+        let free = self.location.spare_bytes();
         if needed > free {
             return Err(RepairError::NoSpace { needed, free });
         }
@@ -323,7 +335,7 @@ impl Log {
             && replaced_end == segment.size
             && replacement.offsets.end < offsets.end
         {
-            self.compaction.allow_gaps_below(&self.home.directory, offsets.end)?;
+            self.compaction.allow_gaps_below(&self.location.directory, offsets.end)?;
         }
         let lookup = self.plan_aborts(offsets.clone(), disk::PlannedFile::new)?;
         let mut aborts = lookup.execute(offsets.clone())?;
@@ -335,14 +347,14 @@ impl Log {
         if !replacement.markers.is_empty() {
             // Add the abort markers among the replacement batches to the transaction index, because
             // their entries may have been lost with the segment.
-            aborts.extend(self.aborts_of(range.offsets.start, &replacement.batches)?);
+            aborts.extend(self.transactions_aborted_by(range.offsets.start, &replacement.batches)?);
             aborts.sort_by_key(|it| (it.last_offset, it.first_offset));
             aborts.dedup_by_key(|it| it.last_offset);
         }
-        Ok(Repair(Step::Rewrite(Box::new(Rewrite {
-            home: self.home.clone(),
+        Ok(Repair(RepairAction::Rewrite(Box::new(SegmentRewrite {
+            location: self.location.clone(),
             config: self.config.clone(),
-            source: segment.log(&self.home)?,
+            source: segment.log_file(&self.location)?,
             file_id: segment.file_id(),
             size: segment.size,
             offsets,
@@ -362,32 +374,32 @@ impl Log {
         // Mark the log as failed until the rebuild is complete. An error would leave the producer
         // state and transaction indexes only partly rebuilt.
         let had_failed = std::mem::replace(&mut self.has_failed, true);
-        for snapshot in directory::list_snapshots(&self.home.directory)? {
+        for snapshot in directory::list_snapshots(&self.location.directory)? {
             if snapshot > offset {
-                disk::remove(&segment_path(&self.home.directory, snapshot, "snapshot"))?;
+                disk::remove(&segment_path(&self.location.directory, snapshot, "snapshot"))?;
             }
         }
         let first = self.segment_index(offset);
         for segment in &mut self.segments[first..] {
-            segment.invalidate_aborts(&self.home)?;
+            segment.invalidate_aborts(&self.location)?;
         }
         self.rebuild_abort_indexes(true)?;
         self.reload_producers()?;
-        disk::sync_directory(&self.home.directory)?;
+        disk::sync_directory(&self.location.directory)?;
         self.has_failed = had_failed;
-        Ok(self.forget_corruption()?)
+        Ok(self.clear_corruption_marker()?)
     }
 
-    pub(crate) fn forget_corruption(&mut self) -> Result<(), StorageError> {
+    pub(crate) fn clear_corruption_marker(&mut self) -> Result<(), StorageError> {
         match self.first_corrupt_offset.take() {
-            Some(_) => disk::remove(&self.home.directory.join(directory::SKIPPED)),
+            Some(_) => disk::remove(&self.location.directory.join(directory::SKIPPED)),
             None => Ok(()),
         }
     }
 }
 
 /// Reads up to `bytes_max` bytes from the start of a corrupt range, or fewer if the file ends.
-fn stored_start(
+fn read_range_prefix(
     file: &DiskFile,
     range: &CorruptRange,
     bytes_max: usize,
@@ -400,7 +412,11 @@ fn stored_start(
 /// Builds the replacement for a corrupt range that consists of two batches with valid CRCs but
 /// overlapping offsets. If the other replica's batches (`copy`) show that the second base offset is
 /// wrong, returns the local first batch followed by that replica's second batch.
-fn with_second_corrected(stored: &[u8], range: &CorruptRange, copy: &[u8]) -> Option<Bytes> {
+fn with_second_base_offset_corrected(
+    stored: &[u8],
+    range: &CorruptRange,
+    copy: &[u8],
+) -> Option<Bytes> {
     let mut own = batches(stored).map_while(Result::ok);
     let ((first_at, first), (second_at, second)) = (own.next()?, own.next()?);
     first.check_crc(&stored[first_at.clone()]).ok()?;
@@ -418,12 +434,12 @@ fn with_second_corrected(stored: &[u8], range: &CorruptRange, copy: &[u8]) -> Op
 /// Returns the leading batches of `copy`, from another replica, that match the corrupt bytes of
 /// `range`. A batch matches if at least one of three parts is identical: its base offset and
 /// length, its CRC, or its remaining bytes.
-fn recognized_start(
+fn matching_prefix(
     file: &DiskFile,
     range: &CorruptRange,
     copy: &Bytes,
 ) -> Result<Option<Bytes>, StorageError> {
-    let stored = stored_start(file, range, copy.len())?;
+    let stored = read_range_prefix(file, range, copy.len())?;
     let is_recognized = |at: &Range<usize>| {
         let Some((ours, theirs)) = stored.get(at.clone()).zip(copy.get(at.clone())) else {
             return false;
@@ -441,35 +457,35 @@ fn recognized_start(
 impl Repair {
     /// Makes the repaired batches durable. Returns a new segment if the repair had to rewrite the
     /// file; pass that segment to [`Log::replace_segments`].
-    pub fn execute(self) -> Result<Option<Cleaned>, RepairError> {
+    pub fn execute(self) -> Result<Option<CleanedSegment>, RepairError> {
         match self.0 {
-            Step::Sync(file) => Ok(file.sync().map(|()| None)?),
-            Step::Rewrite(rewrite) => rewrite.execute().map(Some),
+            RepairAction::Sync(file) => Ok(file.sync().map(|()| None)?),
+            RepairAction::Rewrite(rewrite) => rewrite.execute().map(Some),
         }
     }
 }
 
-impl Rewrite {
-    fn execute(&self) -> Result<Cleaned, RepairError> {
+impl SegmentRewrite {
+    fn execute(&self) -> Result<CleanedSegment, RepairError> {
         let mut segment =
-            Segment::create_cleaned(&self.home, self.offsets.start, self.modified_ms)?;
+            Segment::create_cleaned(&self.location, self.offsets.start, self.modified_ms)?;
         if let Err(error) = self.write(&mut segment) {
-            segment.discard(&self.home)?;
+            segment.discard(&self.location)?;
             return Err(error);
         }
         mutants::reach(RecoveryPath::RepairByRewrite);
-        Ok(Cleaned {
+        Ok(CleanedSegment {
             sources: vec![self.file_id],
             segment,
             end_offset: self.offsets.end,
             purged_offset: 0,
             truncations: self.truncations,
-            reason: Reason::Repaired,
+            reason: RemovalReason::Repaired,
         })
     }
 
     fn write(&self, segment: &mut Segment) -> Result<(), RepairError> {
-        let file = segment.log(&self.home)?;
+        let file = segment.log_file(&self.location)?;
         let mut append = |bytes: &[u8]| {
             file.write_at(segment.size.into(), bytes)?;
             segment.size += bytes.len() as u32;
@@ -487,7 +503,7 @@ impl Rewrite {
         let mut batches = IntactBatches::new(file, segment.size, self.offsets.clone())?;
         let mut follows_corruption = false;
         while let Some(found) = batches.next()? {
-            let Found::Batch(position, header, _) = found else {
+            let ScanItem::Batch(position, header, _) = found else {
                 follows_corruption = true;
                 continue;
             };
@@ -496,8 +512,8 @@ impl Rewrite {
             }
             segment.index_batch(&header, position, self.config.index_interval_bytes);
         }
-        self.aborts.iter().try_for_each(|abort| segment.append_abort(&self.home, *abort))?;
-        Ok(segment.sync_cleaned(&self.home)?)
+        self.aborts.iter().try_for_each(|abort| segment.append_abort(&self.location, *abort))?;
+        Ok(segment.sync_cleaned(&self.location)?)
     }
 
     fn copy(

@@ -25,11 +25,11 @@ impl Log {
             |offset| self.segments.binary_search_by_key(&offset, |it| it.base_offset).is_ok();
         for offset in snapshots {
             if *offset > end || Some(*offset) != newest && !is_base(*offset) {
-                disk::remove(&segment_path(&self.home.directory, *offset, "snapshot"))?;
+                disk::remove(&segment_path(&self.location.directory, *offset, "snapshot"))?;
             }
         }
         let (from, mut producers) = self.latest_snapshot(snapshots, end)?;
-        producers.unstable.inherit(&self.producers.unstable, from);
+        producers.unstable.copy_ended_below(&self.producers.unstable, from);
         let replayed = self.replay(&mut producers, from..end, &mut |_| Ok(()));
         (self.snapshot_offset, self.producers) = (from, producers);
         replayed
@@ -43,14 +43,14 @@ impl Log {
         self.correct_checkpoints(self.log_end_offset)?;
         if !mutants::active(Mutant::AbortIndexSurvivesTruncation) {
             let active = self.segments.last_mut().expect("a log has an active segment");
-            active.truncate_aborts(&self.home, self.log_end_offset)?;
+            active.truncate_aborts(&self.location, self.log_end_offset)?;
         }
         self.write_abort_checksums();
         self.verifications.clear();
         // Make the next flush sync the directory, so that the removal of producer snapshots is
         // durable before any new record counts as flushed.
         self.directory_changes += 1;
-        let loaded = self.load_producers(&directory::list_snapshots(&self.home.directory)?);
+        let loaded = self.load_producers(&directory::list_snapshots(&self.location.directory)?);
         self.producers_are_stale = matches!(loaded, Err(LogError::Storage(_)));
         loaded
     }
@@ -61,7 +61,7 @@ impl Log {
         let Some(first) = self.segments.iter().position(|it| it.aborts_are_lost) else {
             return Ok(());
         };
-        let snapshots = directory::list_snapshots(&self.home.directory)?;
+        let snapshots = directory::list_snapshots(&self.location.directory)?;
         let (mut from, mut producers) =
             self.latest_snapshot(&snapshots, self.segments[first].base_offset)?;
         for number in first..self.segments.len() {
@@ -69,7 +69,7 @@ impl Log {
                 continue;
             }
             let (directory, base_offset) =
-                (&self.home.directory, self.segments[number].base_offset);
+                (&self.location.directory, self.segments[number].base_offset);
             tracing::info!(directory = %directory.display(), base_offset, "rebuilding the transaction index");
             let end =
                 self.segments.get(number + 1).map_or(self.log_end_offset, |it| it.base_offset);
@@ -89,7 +89,7 @@ impl Log {
                 }
                 replayed => replayed?,
             }
-            self.segments[number].replace_aborts(&self.home, &file)?;
+            self.segments[number].replace_aborts(&self.location, &file)?;
             producers.unstable.forget_replicated(end);
             from = end;
         }
@@ -98,12 +98,12 @@ impl Log {
 
     /// Returns the transactions that are aborted by markers in `inserted`, the batches that a
     /// repair inserts at `offset`.
-    pub(crate) fn aborts_of(
+    pub(crate) fn transactions_aborted_by(
         &self,
         offset: i64,
         inserted: &Bytes,
     ) -> Result<Vec<AbortedTransaction>, StorageError> {
-        let snapshots = directory::list_snapshots(&self.home.directory)?;
+        let snapshots = directory::list_snapshots(&self.location.directory)?;
         let (from, mut producers) = self.latest_snapshot(&snapshots, offset)?;
         // Fail only on I/O errors: corruption elsewhere in the log must not prevent this repair.
         if let Err(LogError::Storage(error)) =
@@ -133,7 +133,7 @@ impl Log {
         let intact_from =
             if is_compacted { self.active_base_offset() } else { self.segments[0].base_offset };
         for &offset in snapshots.iter().rev().filter(|offset| **offset <= limit) {
-            if let Some(producers) = Producers::read_snapshot(&self.home.directory, offset)?
+            if let Some(producers) = Producers::read_snapshot(&self.location.directory, offset)?
                 && (offset >= intact_from || producers.unstable.first_open_offset().is_none())
             {
                 return Ok((offset, producers));
@@ -154,7 +154,7 @@ impl Log {
             if from >= offsets.end {
                 break;
             }
-            let mut scan = segment.scan_to(&self.home, from)?;
+            let mut scan = segment.scan_from_offset(&self.location, from)?;
             while let Some((at, header)) = scan.next_header()? {
                 if header.last_offset() >= from {
                     let batch = header.is_control().then(|| scan.batch(at, &header)).transpose()?;

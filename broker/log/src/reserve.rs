@@ -34,7 +34,7 @@ pub fn headroom_bytes(disk: DiskSpace) -> u64 {
 /// [`headroom_bytes`] free beyond the space that the file still needs. If the disk `was_full`, a
 /// test write of that size must also succeed, because the reported free space does not reflect
 /// quotas.
-pub fn take(
+pub fn allocate(
     host: Host,
     directory: &Path,
     configured_bytes: u64,
@@ -46,7 +46,8 @@ pub fn take(
     let (path, test_file) = (directory.join(FILE_NAME), directory.join(TEST_FILE_NAME));
     // Remove the test file that a crash may have left behind.
     disk::remove(&test_file)?;
-    let space = (host.disk_space)(directory).map_err(StorageError::of("inspect", directory))?;
+    let space =
+        (host.disk_space)(directory).map_err(StorageError::error_mapper("inspect", directory))?;
     let bytes = size_bytes(space, configured_bytes);
     let missing_bytes = bytes.saturating_sub(path.metadata().map_or(0, |it| it.len()));
     // Check the free space if the disk was full or the reserve file is missing. At startup, a
@@ -121,20 +122,22 @@ mod tests {
     }
 
     #[test]
-    fn a_small_disk_resumes_once_a_quarter_and_its_reserve_are_free() {
+    fn a_full_small_disk_resumes_once_a_quarter_of_it_plus_the_reserve_is_free() {
         let directory = tempfile::tempdir().unwrap();
         let (path, configured_bytes) = (directory.path(), 1 << 20);
-        assert!(take(host::<15_999>(), path, 0, true).unwrap_err().is_out_of_space());
-        take(host::<16_000>(), path, 0, true).unwrap();
-        let error = take(host::<17_999>(), path, configured_bytes, true).unwrap_err();
+        assert!(allocate(host::<15_999>(), path, 0, true).unwrap_err().is_out_of_space());
+        allocate(host::<16_000>(), path, 0, true).unwrap();
+        let error = allocate(host::<17_999>(), path, configured_bytes, true).unwrap_err();
         assert!(error.is_out_of_space());
         assert_eq!(path.read_dir().unwrap().count(), 0);
 
-        take(host::<18_000>(), path, configured_bytes, true).unwrap();
+        allocate(host::<18_000>(), path, configured_bytes, true).unwrap();
         assert_eq!(path.join(FILE_NAME).metadata().unwrap().len(), 2_000);
-        take(host::<0>(), path, configured_bytes, false).unwrap();
+        allocate(host::<0>(), path, configured_bytes, false).unwrap();
         release(path).unwrap();
-        assert!(take(host::<0>(), path, configured_bytes, false).unwrap_err().is_out_of_space());
+        assert!(
+            allocate(host::<0>(), path, configured_bytes, false).unwrap_err().is_out_of_space()
+        );
     }
 
     #[test]

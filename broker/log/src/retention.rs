@@ -8,18 +8,17 @@ use crate::directory;
 use crate::disk::{self, StorageError};
 use crate::log::Log;
 use crate::log_start;
-use crate::removal::{Extent, Reason, Removal};
+use crate::removal::{RemovalExtent, RemovalReason, RemovalToken};
 
-/// The result of a retention check.
 #[derive(Debug, Default)]
-pub struct Removed {
+pub struct RetentionResult {
     pub segments: usize,
     pub bytes: u64,
     /// Files whose `file.delete.delay.ms` has elapsed.
     expired: Vec<PathBuf>,
 }
 
-impl Removed {
+impl RetentionResult {
     /// Unlinks the expired files. Call it without the partition's lock, because unlinking a large
     /// file is slow.
     pub fn unlink(self) -> Result<(), StorageError> {
@@ -33,25 +32,25 @@ impl Log {
     pub fn advance_log_start_offset(
         &mut self,
         to: i64,
-        reason: Reason,
+        reason: RemovalReason,
     ) -> Result<bool, StorageError> {
         let to = to.min(self.log_end_offset);
         if to <= self.log_start_offset {
             return Ok(false);
         }
-        let removal = Removal::begin(
-            &self.home.directory,
-            Extent::Offsets(self.log_start_offset, to),
+        let removal = RemovalToken::begin(
+            &self.location.directory,
+            RemovalExtent::Offsets(self.log_start_offset, to),
             reason,
         );
-        self.move_start(to, &removal)?;
+        self.move_log_start(to, &removal)?;
         Ok(true)
     }
 
-    fn move_start(&mut self, to: i64, _: &Removal) -> Result<(), StorageError> {
+    fn move_log_start(&mut self, to: i64, _: &RemovalToken) -> Result<(), StorageError> {
         if to > self.log_start_offset {
             self.log_start_offset = to;
-            log_start::record(&self.home.directory, to);
+            log_start::persist(&self.location.directory, to);
         }
         self.epochs_unwritten |= self.epochs.truncate_start(self.log_start_offset);
         self.write_epochs()
@@ -63,11 +62,13 @@ impl Log {
         &mut self,
         now_ms: i64,
         high_watermark: i64,
-    ) -> Result<Removed, StorageError> {
-        let mut removed = Removed::default();
+    ) -> Result<RetentionResult, StorageError> {
+        let mut removed = RetentionResult::default();
         let mut size_bytes = self.size_bytes();
         let mut reasons = Vec::new();
-        while let Some(reason) = self.expiry(reasons.len(), size_bytes, now_ms, high_watermark)? {
+        while let Some(reason) =
+            self.deletion_reason(reasons.len(), size_bytes, now_ms, high_watermark)?
+        {
             size_bytes -= u64::from(self.segments[reasons.len()].size);
             reasons.push(reason);
         }
@@ -84,23 +85,23 @@ impl Log {
         let delete_at_ms = self.unlink_time_ms();
         for run in reasons.chunk_by(PartialEq::eq) {
             let end_offset = self.segments[run.len()].base_offset;
-            let extent = Extent::Offsets(self.segments[0].base_offset, end_offset);
-            let removal = Removal::begin(&self.home.directory, extent, run[0]);
+            let extent = RemovalExtent::Offsets(self.segments[0].base_offset, end_offset);
+            let removal = RemovalToken::begin(&self.location.directory, extent, run[0]);
             for segment in self.segments.drain(..run.len()) {
                 removed.segments += 1;
                 removed.bytes += u64::from(segment.size);
-                let paths = segment.retire(&self.home, &[], &removal)?;
+                let paths = segment.rename_as_deleted(&self.location, &[], &removal)?;
                 self.retired.extend(paths.into_iter().map(|path| (path, delete_at_ms)));
             }
-            self.move_start(end_offset, &removal)?;
+            self.move_log_start(end_offset, &removal)?;
         }
-        self.expire_tail_copies(now_ms)?;
-        Ok(Removed { expired: self.take_expired_files().expired, ..removed })
+        self.expire_truncation_backups(now_ms)?;
+        Ok(RetentionResult { expired: self.take_expired_files().expired, ..removed })
     }
 
     /// The monotonic time at which the files of a segment that is deleted now may be unlinked.
     pub(crate) fn unlink_time_ms(&self) -> i64 {
-        self.home.monotonic_ms().saturating_add(self.config.file_delete_delay_ms)
+        self.location.monotonic_ms().saturating_add(self.config.file_delete_delay_ms)
     }
 
     /// Whether files of deleted or replaced segments have yet to be unlinked.
@@ -109,27 +110,30 @@ impl Log {
     }
 
     /// The files of deleted or replaced segments whose `file.delete.delay.ms` has elapsed.
-    pub fn take_expired_files(&mut self) -> Removed {
-        let now_ms = self.home.monotonic_ms();
+    pub fn take_expired_files(&mut self) -> RetentionResult {
+        let now_ms = self.location.monotonic_ms();
         let expired = self.retired.extract_if(.., |(_, at_ms)| *at_ms <= now_ms);
-        Removed { expired: expired.map(|(path, _)| path).collect(), ..Removed::default() }
+        RetentionResult {
+            expired: expired.map(|(path, _)| path).collect(),
+            ..RetentionResult::default()
+        }
     }
 
     /// Takes the files of all deleted or replaced segments, ignoring `file.delete.delay.ms`, for a
     /// disk that needs the space. Reads in progress keep their files open.
-    pub fn take_retired_files(&mut self) -> Removed {
+    pub fn take_retired_files(&mut self) -> RetentionResult {
         let expired = self.retired.drain(..).map(|(path, _)| path).collect();
-        Removed { expired, ..Removed::default() }
+        RetentionResult { expired, ..RetentionResult::default() }
     }
 
     /// Why a segment is to be deleted; `None` if it is kept.
-    fn expiry(
+    fn deletion_reason(
         &self,
         index: usize,
         size_bytes: u64,
         now_ms: i64,
         high_watermark: i64,
-    ) -> Result<Option<Reason>, StorageError> {
+    ) -> Result<Option<RemovalReason>, StorageError> {
         let Some(segment) = self.segments.get(index) else { return Ok(None) };
         let active = index + 1 == self.segments.len();
         let end = self.segments.get(index + 1).map_or(self.log_end_offset, |it| it.base_offset);
@@ -137,21 +141,21 @@ impl Log {
             return Ok(None);
         }
         if !active && end <= self.log_start_offset {
-            return Ok(Some(Reason::BelowLogStart));
+            return Ok(Some(RemovalReason::BelowLogStart));
         }
         if !self.config.delete {
             return Ok(None);
         }
         let too_old = self.config.retention_ms >= 0 && {
-            let newest = segment.max_timestamp(&self.home)?;
+            let newest = segment.max_timestamp(&self.location)?;
             // If the records have no timestamps, use the time of the segment's last append.
             let newest_ms = newest.map_or(segment.appended_ms, |max| max.timestamp);
             now_ms.saturating_sub(newest_ms) > self.config.retention_ms
         };
         let excess = self.config.retention_bytes >= 0
             && size_bytes.saturating_sub(segment.size.into()) >= self.config.retention_bytes as u64;
-        let by_size = (excess && !active).then_some(Reason::RetentionSize);
-        Ok(too_old.then_some(Reason::RetentionTime).or(by_size))
+        let by_size = (excess && !active).then_some(RemovalReason::RetentionSize);
+        Ok(too_old.then_some(RemovalReason::RetentionTime).or(by_size))
     }
 }
 
@@ -159,14 +163,18 @@ impl Log {
 #[derive(Debug)]
 pub struct DeletedLog {
     path: PathBuf,
-    removal: Removal,
+    removal: RemovalToken,
 }
 
 impl DeletedLog {
-    /// Deletes a closed log or a stray (a log kept on disk but not served) by renaming its
-    /// directory. `unique` makes the new name unique.
-    pub fn rename(directory: &Path, unique: Uuid, reason: Reason) -> Result<Self, StorageError> {
-        let removal = Removal::begin(directory, Extent::All, reason);
+    /// Deletes a closed log or a stray by renaming its directory. `unique` makes the new name
+    /// unique.
+    pub fn rename(
+        directory: &Path,
+        unique: Uuid,
+        reason: RemovalReason,
+    ) -> Result<Self, StorageError> {
+        let removal = RemovalToken::begin(directory, RemovalExtent::All, reason);
         let path = directory::retired_path(directory, unique, "delete");
         disk::rename_records(directory, &path, &removal)?;
         Ok(Self { path, removal })
@@ -174,8 +182,11 @@ impl DeletedLog {
 
     /// Wraps a directory that was already renamed for deletion
     /// ([`crate::PartitionDirectory::Deleted`]), so that its files can be removed.
-    pub fn left_at(path: PathBuf) -> Self {
-        Self { removal: Removal::begin(&path, Extent::All, Reason::Interrupted), path }
+    pub fn from_renamed_directory(path: PathBuf) -> Self {
+        Self {
+            removal: RemovalToken::begin(&path, RemovalExtent::All, RemovalReason::Interrupted),
+            path,
+        }
     }
 
     /// Removes the deleted log's files from disk. This takes time proportional to their size.

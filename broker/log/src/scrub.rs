@@ -11,7 +11,7 @@ use std::sync::Arc;
 use crate::disk::{DiskFile, StorageError};
 use crate::epochs::Epochs;
 use crate::log::Log;
-use crate::segment::{Found, IntactBatches, gap_before};
+use crate::segment::{IntactBatches, ScanItem, gap_error};
 use crate::shared::{FileId, segment_path};
 
 /// The maximum number of corrupt ranges that one scan reports. The next scan finds the rest once
@@ -41,7 +41,7 @@ impl fmt::Display for CorruptRange {
 
 /// A scan of one segment for corruption, which the caller advances at its own pace.
 #[derive(Debug)]
-pub struct SegmentCheck {
+pub struct SegmentScrub {
     /// The offsets to scan: from the segment's base offset to the next one's, or to the log end.
     pub offsets: Range<i64>,
     batches: IntactBatches,
@@ -61,11 +61,11 @@ impl Log {
     /// Prepares a corruption scan of the segment that contains `offset`, or of the first segment if
     /// the log starts after `offset`. The scan ends at `limit_offset`. Returns `None` if there is
     /// nothing to scan below that limit.
-    pub fn plan_check(
+    pub fn plan_scrub(
         &self,
         offset: i64,
         limit_offset: i64,
-    ) -> Result<Option<SegmentCheck>, StorageError> {
+    ) -> Result<Option<SegmentScrub>, StorageError> {
         let offset = offset.max(self.log_start_offset);
         if offset >= limit_offset.min(self.log_end_offset) {
             return Ok(None);
@@ -73,9 +73,9 @@ impl Log {
         let index = self.segment_index(offset);
         let segment = &self.segments[index];
         let offsets = segment.base_offset..self.segment_end_offset(index);
-        let path = segment_path(&self.home.directory, segment.base_offset, "log");
+        let path = segment_path(&self.location.directory, segment.base_offset, "log");
         let file = Arc::new(DiskFile::open_uncached(&path)?);
-        Ok(Some(SegmentCheck {
+        Ok(Some(SegmentScrub {
             batches: IntactBatches::new(file, segment.size, offsets.clone())?,
             offsets,
             epochs: self.epochs.clone(),
@@ -91,18 +91,18 @@ impl Log {
     }
 
     /// The base offset of the segment that contains `offset`.
-    pub fn segment_of(&self, offset: i64) -> i64 {
+    pub fn segment_base_offset_of(&self, offset: i64) -> i64 {
         self.segments[self.segment_index(offset)].base_offset
     }
 
     /// The base offsets of the segment that contains `offset` and of all later ones.
-    pub fn segments_from(&self, offset: i64) -> impl Iterator<Item = i64> {
+    pub fn segment_base_offsets_from(&self, offset: i64) -> impl Iterator<Item = i64> {
         self.segments[self.segment_index(offset)..].iter().map(|it| it.base_offset)
     }
 
     /// Whether a corrupt range that a scan found is still in this log. False if its segment was
     /// truncated, replaced or deleted during or after the scan.
-    pub fn has_range(&self, range: &CorruptRange) -> bool {
+    pub fn still_has_range(&self, range: &CorruptRange) -> bool {
         let index = self.segment_index(range.segment);
         range.truncations == self.truncations
             && self.segments[index].file_id() == range.file_id
@@ -110,28 +110,28 @@ impl Log {
     }
 }
 
-impl SegmentCheck {
+impl SegmentScrub {
     /// Scans about `bytes_max` more bytes of the segment for corruption. Returns the number of
     /// bytes read.
     pub fn advance(&mut self, bytes_max: usize) -> Result<usize, StorageError> {
         let mut read = 0;
         while read < bytes_max && !self.is_done {
             match self.batches.next()? {
-                Some(Found::Batch(at, header, batch)) => {
+                Some(ScanItem::Batch(at, header, batch)) => {
                     read += batch.len();
                     if let Err(error) = self.epochs.check(&header) {
                         let offsets = header.base_offset..header.next_offset();
                         self.add(at..at + batch.len() as u32, offsets, error.to_string());
                     }
                 }
-                Some(Found::Corrupt { bytes, offsets, error }) => {
+                Some(ScanItem::Corrupt { bytes, offsets, error }) => {
                     read += bytes.len();
                     self.add(bytes, offsets, error.to_string());
                 }
                 None => {
                     let missing = self.batches.remaining_offsets();
                     if self.is_contiguous && !missing.is_empty() {
-                        let cause = gap_before(missing.end).to_string();
+                        let cause = gap_error(missing.end).to_string();
                         self.add(self.size..self.size, missing, cause);
                     }
                     self.is_done = true;
@@ -148,7 +148,7 @@ impl SegmentCheck {
     }
 
     /// Returns the corrupt ranges that the scan found. The log may have changed since, so check
-    /// each one with [`Log::has_range`].
+    /// each one with [`Log::still_has_range`].
     pub fn into_ranges(self) -> Vec<CorruptRange> {
         self.ranges
     }

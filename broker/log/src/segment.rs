@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 
 use records::{BatchError, BatchHeader, HEADER_BYTES, NO_TIMESTAMP};
 
-pub(crate) use self::intact::{Found, IntactBatches, end_of_batches, valid_batches};
+pub(crate) use self::intact::{IntactBatches, ScanItem, end_of_batches, valid_batches};
 use self::scanner::HEADERS_READ_BYTES_MIN;
 pub use self::scanner::ScanError;
 pub(crate) use self::scanner::Scanner;
@@ -18,8 +18,8 @@ use crate::abort_index::AbortIndex;
 use crate::config::LogConfig;
 use crate::disk::{self, DiskFile, StorageError};
 use crate::index::{Index, Lookup, OffsetEntry, TimeEntry};
-use crate::removal::{Extent, Reason, Removal};
-use crate::shared::{FILES_PER_SEGMENT, FileId, Shared, segment_path};
+use crate::removal::{RemovalExtent, RemovalReason, RemovalToken};
+use crate::shared::{FILES_PER_SEGMENT, FileId, SharedLogResources, segment_path};
 
 /// Suffixes of the files of a segment.
 pub(crate) const SUFFIXES: [&str; 5] = ["log", "index", "timeindex", "txnindex", "snapshot"];
@@ -31,12 +31,12 @@ const APPEND_MARGIN_SHARE: u64 = 200;
 
 /// The directory of a log, and the broker-wide state through which its files are opened.
 #[derive(Clone, Debug)]
-pub(crate) struct Home {
+pub(crate) struct LogLocation {
     pub(crate) directory: PathBuf,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<SharedLogResources>,
 }
 
-impl Home {
+impl LogLocation {
     /// The number of bytes that background work, such as compaction, may write: the disk's free
     /// space minus a margin for appends.
     pub(crate) fn spare_bytes(&self) -> u64 {
@@ -62,7 +62,7 @@ pub(crate) struct MaxTimestamp {
 }
 
 /// The error for a segment that ends before `next_base_offset`, where the next one starts.
-pub(crate) fn gap_before(next_base_offset: i64) -> BatchError {
+pub(crate) fn gap_error(next_base_offset: i64) -> BatchError {
     BatchError::Corrupt(format!("the next segment begins at offset {next_base_offset}"))
 }
 
@@ -95,42 +95,52 @@ pub(crate) struct Segment {
 
 impl Segment {
     /// A new, empty segment.
-    pub(crate) fn create(home: &Home, base_offset: i64, now_ms: i64) -> Result<Self, StorageError> {
-        let segment = Self::without_file(home, base_offset, now_ms);
-        segment.create_file(home)?;
+    pub(crate) fn create(
+        location: &LogLocation,
+        base_offset: i64,
+        now_ms: i64,
+    ) -> Result<Self, StorageError> {
+        let segment = Self::without_file(location, base_offset, now_ms);
+        segment.create_file(location)?;
         Ok(segment)
     }
 
     /// Creates a segment in memory only. Call [`Segment::create_file`] before writing to it.
-    pub(crate) fn without_file(home: &Home, base_offset: i64, now_ms: i64) -> Self {
-        Self::of_files(home, base_offset, FileSizes::default(), now_ms)
+    pub(crate) fn without_file(location: &LogLocation, base_offset: i64, now_ms: i64) -> Self {
+        Self::from_files(location, base_offset, FileSizes::default(), now_ms)
     }
 
-    pub(crate) fn create_file(&self, home: &Home) -> Result<(), StorageError> {
-        home.shared.open(self.file_id, || DiskFile::create(&self.path(home, "log"))).map(drop)
+    pub(crate) fn create_file(&self, location: &LogLocation) -> Result<(), StorageError> {
+        location
+            .shared
+            .open(self.file_id, || DiskFile::create(&self.path(location, "log")))
+            .map(drop)
     }
 
     /// Creates an empty segment, into which the cleaner writes the retained records.
     pub(crate) fn create_cleaned(
-        home: &Home,
+        location: &LogLocation,
         base_offset: i64,
         modified_ms: i64,
     ) -> Result<Self, StorageError> {
-        let mut segment = Self::of_files(home, base_offset, FileSizes::default(), modified_ms);
+        let mut segment =
+            Self::from_files(location, base_offset, FileSizes::default(), modified_ms);
         segment.stage = ".cleaned";
         for suffix in REPLACED_SUFFIXES {
-            disk::remove(&segment.path(home, suffix))?;
+            disk::remove(&segment.path(location, suffix))?;
         }
-        home.shared.open(segment.file_id, || DiskFile::create(&segment.path(home, "log")))?;
+        location
+            .shared
+            .open(segment.file_id, || DiskFile::create(&segment.path(location, "log")))?;
         Ok(segment)
     }
 
     /// Completes a segment from [`Self::create_cleaned`] and makes its contents durable.
-    pub(crate) fn sync_cleaned(&mut self, home: &Home) -> Result<(), StorageError> {
-        self.seal(home)?;
-        self.sync_aborts(home)?;
-        self.index_files(home)?.iter().try_for_each(|index| index.sync())?;
-        let file = self.log(home)?;
+    pub(crate) fn sync_cleaned(&mut self, location: &LogLocation) -> Result<(), StorageError> {
+        self.seal(location)?;
+        self.sync_aborts(location)?;
+        self.index_files(location)?.iter().try_for_each(|index| index.sync())?;
+        let file = self.log_file(location)?;
         file.set_modified_ms(self.modified_ms)?;
         if mutants::active(mutants::Mutant::SwapBeforeSync) { Ok(()) } else { file.sync() }
     }
@@ -138,24 +148,28 @@ impl Segment {
     /// Renames the segment's files for the next stage of compaction (`.cleaned`, `.swap`, or no
     /// extra suffix). The `.log` file is renamed last, so that its new name implies that the
     /// indexes were renamed.
-    pub(crate) fn restage(&mut self, home: &Home, stage: &'static str) -> Result<(), StorageError> {
-        self.close_files(home);
+    pub(crate) fn rename_for_stage(
+        &mut self,
+        location: &LogLocation,
+        stage: &'static str,
+    ) -> Result<(), StorageError> {
+        self.close_files(location);
         let before = std::mem::replace(&mut self.stage, stage);
         for suffix in REPLACED_SUFFIXES {
             let from =
-                segment_path(&home.directory, self.base_offset, &format!("{suffix}{before}"));
-            existed(disk::rename(&from, &self.path(home, suffix)))?;
+                segment_path(&location.directory, self.base_offset, &format!("{suffix}{before}"));
+            ignore_not_found(disk::rename(&from, &self.path(location, suffix)))?;
         }
         // Take a new id in the open file cache, because files opened under the old id still carry
         // their paths from before the rename.
-        self.file_id = home.shared.next_file_id();
+        self.file_id = location.shared.next_file_id();
         Ok(())
     }
 
     /// Removes the files of a cleaned segment that will not be swapped in.
-    pub(crate) fn discard(&self, home: &Home) -> Result<(), StorageError> {
-        self.close_files(home);
-        REPLACED_SUFFIXES.iter().try_for_each(|suffix| disk::remove(&self.path(home, suffix)))
+    pub(crate) fn discard(&self, location: &LogLocation) -> Result<(), StorageError> {
+        self.close_files(location);
+        REPLACED_SUFFIXES.iter().try_for_each(|suffix| disk::remove(&self.path(location, suffix)))
     }
 
     pub(crate) fn file_id(&self) -> FileId {
@@ -168,8 +182,8 @@ impl Segment {
     }
 
     /// A segment backed by existing files, which are not validated.
-    pub(crate) fn of_files(
-        home: &Home,
+    pub(crate) fn from_files(
+        location: &LogLocation,
         base_offset: i64,
         sizes: FileSizes,
         modified_ms: i64,
@@ -177,10 +191,10 @@ impl Segment {
         Self {
             base_offset,
             size: sizes.log,
-            file_id: home.shared.next_file_id(),
+            file_id: location.shared.next_file_id(),
             stage: "",
-            offset_index: Index::of_file(sizes.index),
-            time_index: Index::of_file(sizes.time_index),
+            offset_index: Index::from_file_len(sizes.index),
+            time_index: Index::from_file_len(sizes.time_index),
             aborts: None,
             aborts_are_lost: false,
             bytes_since_entry: 0,
@@ -192,38 +206,41 @@ impl Segment {
         }
     }
 
-    pub(crate) fn log(&self, home: &Home) -> Result<Arc<DiskFile>, StorageError> {
-        home.shared.open(self.file_id, || DiskFile::open(&self.path(home, "log")))
+    pub(crate) fn log_file(&self, location: &LogLocation) -> Result<Arc<DiskFile>, StorageError> {
+        location.shared.open(self.file_id, || DiskFile::open(&self.path(location, "log")))
     }
 
-    fn index_file(&self, home: &Home) -> Result<Arc<DiskFile>, StorageError> {
-        let open = || DiskFile::open_or_create(&self.path(home, "index"));
-        home.shared.open(self.file_id + 1, open)
+    fn index_file(&self, location: &LogLocation) -> Result<Arc<DiskFile>, StorageError> {
+        let open = || DiskFile::open_or_create(&self.path(location, "index"));
+        location.shared.open(self.file_id + 1, open)
     }
 
-    fn time_index_file(&self, home: &Home) -> Result<Arc<DiskFile>, StorageError> {
-        let open = || DiskFile::open_or_create(&self.path(home, "timeindex"));
-        home.shared.open(self.file_id + 2, open)
+    fn time_index_file(&self, location: &LogLocation) -> Result<Arc<DiskFile>, StorageError> {
+        let open = || DiskFile::open_or_create(&self.path(location, "timeindex"));
+        location.shared.open(self.file_id + 2, open)
     }
 
     /// Opens the offset and time index files so that they can be synced.
-    pub(crate) fn index_files(&self, home: &Home) -> Result<[Arc<DiskFile>; 2], StorageError> {
-        Ok([self.index_file(home)?, self.time_index_file(home)?])
+    pub(crate) fn index_files(
+        &self,
+        location: &LogLocation,
+    ) -> Result<[Arc<DiskFile>; 2], StorageError> {
+        Ok([self.index_file(location)?, self.time_index_file(location)?])
     }
 
-    fn path(&self, home: &Home, suffix: &str) -> PathBuf {
-        segment_path(&home.directory, self.base_offset, &format!("{suffix}{}", self.stage))
+    fn path(&self, location: &LogLocation, suffix: &str) -> PathBuf {
+        segment_path(&location.directory, self.base_offset, &format!("{suffix}{}", self.stage))
     }
 
     /// Fails if the open `.log` file is no longer in the log's directory.
-    pub(crate) fn check_file(&self, home: &Home) -> Result<(), StorageError> {
-        let open = home.shared.peek(self.file_id);
-        open.map_or(Ok(()), |file| file.check_is_at(&self.path(home, "log")))
+    pub(crate) fn check_file(&self, location: &LogLocation) -> Result<(), StorageError> {
+        let open = location.shared.peek(self.file_id);
+        open.map_or(Ok(()), |file| file.check_is_at(&self.path(location, "log")))
     }
 
     /// Closes the segment's cached files. Reads in progress keep their files open.
-    pub(crate) fn close_files(&self, home: &Home) {
-        (0..FILES_PER_SEGMENT).for_each(|kind| home.shared.close(self.file_id + kind));
+    pub(crate) fn close_files(&self, location: &LogLocation) {
+        (0..FILES_PER_SEGMENT).for_each(|kind| location.shared.close(self.file_id + kind));
     }
 
     /// Whether the log must roll before an append of `len` bytes that ends at `last_offset`.
@@ -233,7 +250,7 @@ impl Segment {
         self.size > 0 && len as u64 > free_bytes
             || self.offset_index.bytes() + 8 > index_max
             || self.time_index.bytes() + 24 > index_max
-            || !self.spans(last_offset)
+            || !self.can_index_offset(last_offset)
     }
 
     /// The age of the segment, by record timestamps if it has them, otherwise by the wall clock.
@@ -248,15 +265,18 @@ impl Segment {
     /// partial write could not be truncated ([`AppendFailure::PartialWrite`]).
     pub(crate) fn append(
         &mut self,
-        home: &Home,
+        location: &LogLocation,
         config: &LogConfig,
         bytes: &[u8],
         batches: &[(Range<usize>, BatchHeader)],
     ) -> Result<(), AppendFailure> {
-        let file = self.log(home).map_err(AppendFailure::Unchanged)?;
+        let file = self.log_file(location).map_err(AppendFailure::Unchanged)?;
         if let Err(error) = file.write_at(self.size.into(), bytes) {
-            let removal =
-                Removal::begin(file.path(), Extent::Bytes(self.size), Reason::FailedAppend);
+            let removal = RemovalToken::begin(
+                file.path(),
+                RemovalExtent::Bytes(self.size),
+                RemovalReason::FailedAppend,
+            );
             return Err(match file.truncate_records(self.size.into(), &removal) {
                 Ok(()) => AppendFailure::Unchanged(error),
                 Err(_) => AppendFailure::PartialWrite(error),
@@ -269,7 +289,7 @@ impl Segment {
         if self.offset_index.must_write() || self.time_index.must_write() {
             // Do not fail the append if the index write fails: a lagging index only slows down
             // lookups.
-            if let Err(error) = self.write_indexes(home) {
+            if let Err(error) = self.write_indexes(location) {
                 tracing::warn!(%error, "cannot write an index; will retry");
             }
         }
@@ -289,7 +309,7 @@ impl Segment {
         }
         if self.bytes_since_entry > interval_bytes {
             self.offset_index.push(OffsetEntry {
-                relative_offset: self.relative(header.last_offset()),
+                relative_offset: self.relative_offset(header.last_offset()),
                 position,
             });
             self.index_max_timestamp();
@@ -303,7 +323,7 @@ impl Segment {
     /// Indexes the first batch after a corrupt one, so that reads of later offsets skip the
     /// corruption. The entry has the batch's base offset instead of its last offset.
     pub(crate) fn index_after_corruption(&mut self, header: &BatchHeader, position: u32) {
-        let relative_offset = self.relative(header.base_offset);
+        let relative_offset = self.relative_offset(header.base_offset);
         self.offset_index.push(OffsetEntry { relative_offset, position });
         self.bytes_since_entry = 0;
     }
@@ -314,70 +334,77 @@ impl Segment {
             self.last_indexed_timestamp = max.timestamp;
             self.time_index.push(TimeEntry {
                 timestamp: max.timestamp,
-                relative_offset: self.relative(max.offset),
+                relative_offset: self.relative_offset(max.offset),
             });
         }
     }
 
     /// Whether `offset` can be stored as a relative offset in this segment's indexes.
-    pub(crate) fn spans(&self, offset: i64) -> bool {
+    pub(crate) fn can_index_offset(&self, offset: i64) -> bool {
         (0..=i64::from(i32::MAX)).contains(&(offset - self.base_offset))
     }
 
-    fn relative(&self, offset: i64) -> u32 {
+    fn relative_offset(&self, offset: i64) -> u32 {
         u32::try_from(offset - self.base_offset).expect("is_full() keeps offsets within 31 bits")
     }
 
     /// Writes the buffered entries of all indexes.
-    pub(crate) fn write_indexes(&mut self, home: &Home) -> Result<(), StorageError> {
+    pub(crate) fn write_indexes(&mut self, location: &LogLocation) -> Result<(), StorageError> {
         if self.offset_index.has_pending() {
-            self.offset_index.write(&*self.index_file(home)?)?;
+            self.offset_index.write(&*self.index_file(location)?)?;
         }
         if self.time_index.has_pending() {
-            self.time_index.write(&*self.time_index_file(home)?)?;
+            self.time_index.write(&*self.time_index_file(location)?)?;
         }
-        self.write_aborts(home)
+        self.write_aborts(location)
     }
 
     /// Completes the indexes of a segment that takes no more appends. Creates the index files even
     /// if they have no entries, because Kafka rebuilds a missing index.
-    pub(crate) fn seal(&mut self, home: &Home) -> Result<(), StorageError> {
+    pub(crate) fn seal(&mut self, location: &LogLocation) -> Result<(), StorageError> {
         self.index_max_timestamp();
-        self.write_indexes(home)?;
-        self.index_file(home)?;
-        self.time_index_file(home)?;
+        self.write_indexes(location)?;
+        self.index_file(location)?;
+        self.time_index_file(location)?;
         Ok(())
     }
 
     /// Prepares the search for the offset index entry at or before the batch that holds `offset`.
     pub(crate) fn lookup(
         &self,
-        home: &Home,
+        location: &LogLocation,
         offset: i64,
     ) -> Result<Lookup<OffsetEntry>, StorageError> {
-        self.offset_index.lookup(offset - self.base_offset, || self.index_file(home))
+        self.offset_index.lookup(offset - self.base_offset, || self.index_file(location))
     }
 
     /// A file position at or before the batch that contains `offset`, according to the offset
     /// index.
-    fn position_before(&self, home: &Home, offset: i64) -> Result<u32, StorageError> {
-        let entry = self.lookup(home, offset)?.execute()?;
+    fn position_before(&self, location: &LogLocation, offset: i64) -> Result<u32, StorageError> {
+        let entry = self.lookup(location, offset)?.execute()?;
         Ok(entry.map(|entry| entry.position).filter(|position| *position < self.size).unwrap_or(0))
     }
 
     /// An offset below which all records have timestamps less than `timestamp`.
-    pub(crate) fn offset_before(&self, home: &Home, timestamp: i64) -> Result<i64, StorageError> {
-        let file = || self.time_index_file(home);
+    pub(crate) fn offset_before(
+        &self,
+        location: &LogLocation,
+        timestamp: i64,
+    ) -> Result<i64, StorageError> {
+        let file = || self.time_index_file(location);
         let entry = self.time_index.lookup(timestamp.saturating_sub(1), file)?.execute()?;
         Ok(entry.map_or(self.base_offset, |it| self.base_offset + i64::from(it.relative_offset)))
     }
 
     /// The largest timestamp in the segment, or `None` if no record has one.
-    pub(crate) fn max_timestamp(&self, home: &Home) -> Result<Option<MaxTimestamp>, StorageError> {
+    pub(crate) fn max_timestamp(
+        &self,
+        location: &LogLocation,
+    ) -> Result<Option<MaxTimestamp>, StorageError> {
         if let Some(known) = self.max_timestamp.get() {
             return Ok((known.timestamp > NO_TIMESTAMP).then_some(*known));
         }
-        let last = self.time_index.last(|| self.time_index_file(home))?;
+        let last = self.time_index.last(|| self.time_index_file(location))?;
         Ok(last.map(|entry| {
             let offset = self.base_offset + i64::from(entry.relative_offset);
             *self.max_timestamp.get_or_init(|| MaxTimestamp { timestamp: entry.timestamp, offset })
@@ -386,13 +413,13 @@ impl Segment {
 
     /// Prepares a loaded segment for appends by scanning from the last index entry to the end.
     /// Returns the offset after the last batch.
-    pub(crate) fn resume(&mut self, home: &Home) -> Result<i64, ScanError> {
-        self.resume_times(home)?;
-        let position = self.position_before(home, i64::MAX)?;
+    pub(crate) fn prepare_for_appends(&mut self, location: &LogLocation) -> Result<i64, ScanError> {
+        self.load_timestamps(location)?;
+        let position = self.position_before(location, i64::MAX)?;
         let mut next_offset = self.base_offset;
-        let mut scan = self.scan(home, position)?;
+        let mut scan = self.scan(location, position)?;
         while let Some((at, header)) = scan.next_header()? {
-            if header.base_offset < next_offset || !self.spans(header.last_offset()) {
+            if header.base_offset < next_offset || !self.can_index_offset(header.last_offset()) {
                 let error = BatchError::Corrupt(format!("base offset {}", header.base_offset));
                 let path = scan.path().to_owned();
                 return Err(ScanError::Corrupt { path, position: at.into(), error });
@@ -410,12 +437,12 @@ impl Segment {
     /// Prepares the segment for a recovery scan from `offset`, below which its records and index
     /// entries are known to be on disk. Returns the file position at which to start the scan, or
     /// `None` if the files do not match `offset`.
-    pub(crate) fn resume_at(
+    pub(crate) fn prepare_recovery_scan(
         &mut self,
-        home: &Home,
+        location: &LogLocation,
         offset: i64,
     ) -> Result<Option<u32>, StorageError> {
-        let mut scan = self.scan(home, self.position_before(home, offset - 1)?)?;
+        let mut scan = self.scan(location, self.position_before(location, offset - 1)?)?;
         let mut end_offset = self.base_offset;
         while end_offset < offset {
             match scan.next_header() {
@@ -430,11 +457,12 @@ impl Segment {
             return Ok(None);
         }
         let position = scan.position();
-        self.offset_index.truncate(&*self.index_file(home)?, |entry| entry.position < position)?;
+        self.offset_index
+            .truncate(&*self.index_file(location)?, |entry| entry.position < position)?;
         let end = offset - self.base_offset;
         let keep = |entry: &TimeEntry| i64::from(entry.relative_offset) < end;
-        self.time_index.truncate(&*self.time_index_file(home)?, keep)?;
-        match self.resume_times(home) {
+        self.time_index.truncate(&*self.time_index_file(location)?, keep)?;
+        match self.load_timestamps(location) {
             Ok(()) => Ok(Some(position)),
             Err(ScanError::Corrupt { .. }) => Ok(None),
             Err(ScanError::Storage(error)) => Err(error),
@@ -442,27 +470,35 @@ impl Segment {
     }
 
     /// Loads the largest and first timestamps from the time index and the first batch.
-    fn resume_times(&mut self, home: &Home) -> Result<(), ScanError> {
-        let last_time = self.time_index.last(|| self.time_index_file(home))?;
+    fn load_timestamps(&mut self, location: &LogLocation) -> Result<(), ScanError> {
+        let last_time = self.time_index.last(|| self.time_index_file(location))?;
         if let Some(entry) = last_time {
             self.last_indexed_timestamp = entry.timestamp;
             let offset = self.base_offset + i64::from(entry.relative_offset);
             self.max_timestamp = MaxTimestamp { timestamp: entry.timestamp, offset }.into();
         }
-        let first = self.scan(home, 0)?.peek(HEADER_BYTES)?;
+        let first = self.scan(location, 0)?.peek(HEADER_BYTES)?;
         self.first_timestamp = first.map(|(_, header)| header.max_timestamp);
         Ok(())
     }
 
     /// Scans the segment from `position`, which must be the start of a batch.
-    pub(crate) fn scan(&self, home: &Home, position: u32) -> Result<Scanner, StorageError> {
-        Ok(Scanner::new(self.log(home)?, position, self.size))
+    pub(crate) fn scan(
+        &self,
+        location: &LogLocation,
+        position: u32,
+    ) -> Result<Scanner, StorageError> {
+        Ok(Scanner::new(self.log_file(location)?, position, self.size))
     }
 
     /// Scans the segment from a batch at or before the one that contains `offset`. If the index is
     /// corrupt, the scan starts at the beginning of the segment.
-    pub(crate) fn scan_to(&self, home: &Home, offset: i64) -> Result<Scanner, StorageError> {
-        let mut scan = self.scan(home, self.position_before(home, offset)?)?;
+    pub(crate) fn scan_from_offset(
+        &self,
+        location: &LogLocation,
+        offset: i64,
+    ) -> Result<Scanner, StorageError> {
+        let mut scan = self.scan(location, self.position_before(location, offset)?)?;
         let is_valid = match scan.peek(HEADERS_READ_BYTES_MIN) {
             Ok(first) => first.is_some_and(|(_, header)| header.base_offset <= offset),
             Err(ScanError::Storage(error)) => return Err(error),
@@ -470,22 +506,22 @@ impl Segment {
         };
         if !is_valid && scan.position() > 0 {
             warn_of_corrupt_index(scan.path());
-            scan = self.scan(home, 0)?;
+            scan = self.scan(location, 0)?;
         }
         Ok(scan)
     }
 
     /// Whether the `.log` file and the offset and time indexes are all empty.
-    pub(crate) fn is_blank(&self) -> bool {
+    pub(crate) fn has_only_empty_files(&self) -> bool {
         self.size == 0 && self.offset_index.bytes() == 0 && self.time_index.bytes() == 0
     }
 
     /// Clears the indexes so that [`Self::index_batch`] can rebuild them.
-    pub(crate) fn reset_indexes(&mut self, home: &Home) -> Result<(), StorageError> {
-        self.index_file(home)?.truncate(0)?;
-        self.time_index_file(home)?.truncate(0)?;
-        self.offset_index = Index::of_file(0);
-        self.time_index = Index::of_file(0);
+    pub(crate) fn reset_indexes(&mut self, location: &LogLocation) -> Result<(), StorageError> {
+        self.index_file(location)?.truncate(0)?;
+        self.time_index_file(location)?.truncate(0)?;
+        self.offset_index = Index::from_file_len(0);
+        self.time_index = Index::from_file_len(0);
         self.bytes_since_entry = 0;
         self.last_indexed_timestamp = i64::MIN;
         self.max_timestamp = OnceLock::new();
@@ -496,24 +532,24 @@ impl Segment {
     /// Truncates the segment at `position`, which must be the start of a batch.
     pub(crate) fn truncate(
         &mut self,
-        home: &Home,
+        location: &LogLocation,
         position: u32,
-        removal: &Removal,
+        removal: &RemovalToken,
     ) -> Result<(), StorageError> {
-        self.log(home)?.truncate_records(position.into(), removal)?;
+        self.log_file(location)?.truncate_records(position.into(), removal)?;
         self.size = position;
-        self.offset_index.truncate(&*self.index_file(home)?, |entry| entry.position < position)
+        self.offset_index.truncate(&*self.index_file(location)?, |entry| entry.position < position)
     }
 
     /// Truncates the time index to offsets below `end_offset`, and resets the cached timestamps.
-    pub(crate) fn truncate_times(
+    pub(crate) fn truncate_time_index(
         &mut self,
-        home: &Home,
+        location: &LogLocation,
         end_offset: i64,
     ) -> Result<(), StorageError> {
         let end = end_offset - self.base_offset;
         let keep = |entry: &TimeEntry| i64::from(entry.relative_offset) < end;
-        self.time_index.truncate(&*self.time_index_file(home)?, keep)?;
+        self.time_index.truncate(&*self.time_index_file(location)?, keep)?;
         self.last_indexed_timestamp = i64::MIN;
         self.max_timestamp = OnceLock::new();
         self.first_timestamp = None;
@@ -523,18 +559,22 @@ impl Segment {
 
     /// Adds `.deleted` to the names of the segment's files, except those with a suffix in `kept`.
     /// Returns the new paths.
-    pub(crate) fn retire(
+    pub(crate) fn rename_as_deleted(
         &self,
-        home: &Home,
+        location: &LogLocation,
         kept: &[&str],
-        removal: &Removal,
+        removal: &RemovalToken,
     ) -> Result<Vec<PathBuf>, StorageError> {
-        self.close_files(home);
+        self.close_files(location);
         let mut retired = Vec::new();
         for suffix in SUFFIXES.iter().filter(|suffix| !kept.contains(suffix)) {
             let deleted =
-                segment_path(&home.directory, self.base_offset, &format!("{suffix}.deleted"));
-            if existed(disk::rename_records(&self.path(home, suffix), &deleted, removal))? {
+                segment_path(&location.directory, self.base_offset, &format!("{suffix}.deleted"));
+            if ignore_not_found(disk::rename_records(
+                &self.path(location, suffix),
+                &deleted,
+                removal,
+            ))? {
                 retired.push(deleted);
             }
         }
@@ -543,7 +583,7 @@ impl Segment {
 }
 
 /// Returns whether a renamed file existed. A missing file is not an error.
-fn existed(renamed: Result<(), StorageError>) -> Result<bool, StorageError> {
+fn ignore_not_found(renamed: Result<(), StorageError>) -> Result<bool, StorageError> {
     match renamed {
         Ok(()) => Ok(true),
         Err(error) if error.source.kind() == std::io::ErrorKind::NotFound => Ok(false),

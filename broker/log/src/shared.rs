@@ -16,7 +16,7 @@ use locks::lock;
 use crate::buffers::BufferPool;
 use crate::disk::{DiskFile, StorageError};
 use crate::host::Host;
-use crate::tail::Ring;
+use crate::tail::EvictionQueue;
 
 /// The key of a file in the open file cache. The files of one segment have consecutive ids, and ids
 /// are never reused.
@@ -27,16 +27,16 @@ pub(crate) const FILES_PER_SEGMENT: u64 = 4;
 
 /// The state that all logs of a broker share.
 #[derive(Debug)]
-pub struct Shared {
+pub struct SharedLogResources {
     pub host: Host,
     files: Mutex<OpenFiles>,
     next_file_id: AtomicU64,
     next_guard: AtomicU64,
-    pub(crate) tails: Ring,
+    pub(crate) tails: EvictionQueue,
     pub(crate) buffers: Arc<BufferPool>,
 }
 
-impl Shared {
+impl SharedLogResources {
     /// Creates the state that a broker's logs share. `tail_bytes` limits the memory for caching
     /// recently appended batches across all partitions; with 0, all reads go to disk. The same
     /// limit applies separately to idle read buffers. `open_files` limits the number of cached open
@@ -57,7 +57,7 @@ impl Shared {
             }),
             next_file_id: AtomicU64::new(0),
             next_guard: AtomicU64::new(1),
-            tails: Ring::new(tail_bytes),
+            tails: EvictionQueue::new(tail_bytes),
             buffers: Arc::new(BufferPool::new(tail_bytes)),
         })
     }
@@ -69,8 +69,8 @@ impl Shared {
 
     /// Evicts the cached batches that were appended before the previous call, and frees idle read
     /// buffers. Call it every few seconds.
-    pub fn age_tails(&self) {
-        self.tails.age();
+    pub fn evict_old_tail_entries(&self) {
+        self.tails.evict_old();
         self.buffers.clear();
     }
 
@@ -84,7 +84,7 @@ impl Shared {
     }
 
     /// A new id for a transaction verification guard (KIP-890). Never 0.
-    pub(crate) fn next_guard(&self) -> u64 {
+    pub(crate) fn next_verification_guard_id(&self) -> u64 {
         self.next_guard.fetch_add(1, Ordering::Relaxed)
     }
 
@@ -175,7 +175,7 @@ mod tests {
     #[test]
     fn files_are_closed_when_descriptors_run_out() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let shared = Shared::new(0, 100);
+        let shared = SharedLogResources::new(0, 100);
         let open = || match shared.open_files() {
             ..10 => DiskFile::open(file.path()),
             _ => Err(StorageError::new("open", file.path(), rustix::io::Errno::MFILE.into())),

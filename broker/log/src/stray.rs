@@ -15,13 +15,13 @@ use crate::compaction_state::CompactionOffsets;
 use crate::directory;
 use crate::disk::{self, DiskFile, StorageError};
 use crate::log::{Log, LogError};
-use crate::repair::RangeCopy;
+use crate::repair::FetchedRange;
 use crate::retention::DeletedLog;
-use crate::segment::{Found, IntactBatches, ScanError, Scanner};
+use crate::segment::{IntactBatches, ScanError, ScanItem, Scanner};
 use crate::shared::segment_path;
 
-/// The file that holds the broker's metadata about a stray (a log that is kept but not served).
-/// This crate does not interpret its contents.
+/// The file that holds the broker's metadata about a stray. This crate does not interpret its
+/// contents.
 const DESCRIPTION: &str = "janus-stray.json";
 
 /// The offset range and size of a log.
@@ -68,7 +68,7 @@ impl Summary {
 }
 
 /// Whether a directory is known to contain no records, and never to have assigned an offset.
-pub fn is_blank(directory: &Path) -> bool {
+pub fn is_never_written(directory: &Path) -> bool {
     let is_used = |file: &disk::DirectoryEntry| {
         file.len > 0 && (file.name.contains(".log") || file.name.ends_with(".truncated"))
             || directory::parse_name(&file.name, "log").is_some_and(|base_offset| base_offset > 0)
@@ -78,29 +78,30 @@ pub fn is_blank(directory: &Path) -> bool {
 
 /// Reads consecutive intact batches of a closed log, from the one that contains or follows
 /// `offset`. `None` if the log lacks that offset or is corrupt there.
-pub fn read_copy(
+pub fn read_range(
     directory: &Path,
     offset: i64,
     bytes_max: usize,
-) -> Result<Option<RangeCopy>, LogError> {
+) -> Result<Option<FetchedRange>, LogError> {
     let segments = segments(directory)?;
     let Some(&(base_offset, len)) = segments.iter().rfind(|it| it.0 <= offset) else {
         return Ok(None);
     };
     let path = segment_path(directory, base_offset, "log");
-    let (file, size) = (Arc::new(DiskFile::open(&path)?), directory::size_of(&path, len)?);
+    let (file, size) =
+        (Arc::new(DiskFile::open(&path)?), directory::checked_segment_size(&path, len)?);
     let mut scan = IntactBatches::new(file, size, base_offset..base_offset + (1 << 31))?;
     let mut batches = Vec::new();
     while batches.len() < bytes_max {
         match scan.next()? {
-            Some(Found::Batch(_, header, _)) if header.last_offset() < offset => {}
-            Some(Found::Batch(_, _, batch)) => batches.extend_from_slice(&batch),
-            Some(Found::Corrupt { offsets, .. }) if offsets.end <= offset => {}
-            Some(Found::Corrupt { .. }) | None => break,
+            Some(ScanItem::Batch(_, header, _)) if header.last_offset() < offset => {}
+            Some(ScanItem::Batch(_, _, batch)) => batches.extend_from_slice(&batch),
+            Some(ScanItem::Corrupt { offsets, .. }) if offsets.end <= offset => {}
+            Some(ScanItem::Corrupt { .. }) | None => break,
         }
     }
     let compaction = CompactionOffsets::read(directory)?;
-    Ok((!batches.is_empty()).then(|| RangeCopy { batches: batches.into(), compaction }))
+    Ok((!batches.is_empty()).then(|| FetchedRange { batches: batches.into(), compaction }))
 }
 
 /// Reads batches from `.truncated` backup files, starting with the batch that contains `offset`.
@@ -109,30 +110,35 @@ pub fn read_copy(
 /// The files do not record how far their log was compacted, so batches without any missing record
 /// are preferred. If there are none, the intact batches from `offset` on are returned, marked with
 /// [`CompactionOffsets::UNKNOWN`].
-pub fn read_tail_copy(paths: &[PathBuf], offset: i64, bytes_max: usize) -> Option<RangeCopy> {
+pub fn read_truncation_backups(
+    paths: &[PathBuf],
+    offset: i64,
+    bytes_max: usize,
+) -> Option<FetchedRange> {
     [CompactionOffsets::default(), CompactionOffsets::UNKNOWN].into_iter().find_map(|compaction| {
         let allows_gaps = compaction == CompactionOffsets::UNKNOWN;
-        let mut read =
-            paths.iter().filter_map(|it| read_tail(it, offset, bytes_max, allows_gaps).ok());
-        read.find(|it| !it.is_empty()).map(|it| RangeCopy { batches: it.into(), compaction })
+        let mut read = paths
+            .iter()
+            .filter_map(|it| read_truncation_backup(it, offset, bytes_max, allows_gaps).ok());
+        read.find(|it| !it.is_empty()).map(|it| FetchedRange { batches: it.into(), compaction })
     })
 }
 
-fn read_tail(
+fn read_truncation_backup(
     path: &Path,
     offset: i64,
     bytes_max: usize,
     allows_gaps: bool,
 ) -> Result<Vec<u8>, LogError> {
     let file = Arc::new(DiskFile::open(path)?);
-    let size = directory::size_of(path, file.len()?)?;
+    let size = directory::checked_segment_size(path, file.len()?)?;
     let mut scan = IntactBatches::new(file, size, 0..i64::MAX)?;
     let (mut batches, mut next_offset) = (Vec::new(), offset);
     while batches.len() < bytes_max {
         match scan.next()? {
-            Some(Found::Batch(_, header, _)) if header.last_offset() < offset => {}
-            Some(Found::Corrupt { offsets, .. }) if allows_gaps || offsets.end <= offset => {}
-            Some(Found::Batch(_, header, batch)) => {
+            Some(ScanItem::Batch(_, header, _)) if header.last_offset() < offset => {}
+            Some(ScanItem::Corrupt { offsets, .. }) if allows_gaps || offsets.end <= offset => {}
+            Some(ScanItem::Batch(_, header, batch)) => {
                 let is_complete = header.base_offset <= next_offset
                     && header.next_offset() - header.base_offset == header.records_count.into();
                 if !is_complete && !allows_gaps {
@@ -141,20 +147,18 @@ fn read_tail(
                 batches.extend_from_slice(&batch);
                 next_offset = header.next_offset();
             }
-            Some(Found::Corrupt { .. }) | None => break,
+            Some(ScanItem::Corrupt { .. }) | None => break,
         }
     }
     Ok(batches)
 }
 
-/// The path to which the log in `directory` is moved when it becomes a stray (a log that is kept
-/// but not served).
+/// The path to which the log in `directory` is moved when it becomes a stray.
 pub fn path_for(directory: &Path, unique: Uuid) -> PathBuf {
     directory::retired_path(directory, unique, "stray")
 }
 
-/// Durably renames a log's directory, either to make it a stray (a log that is kept but not served)
-/// or to restore it.
+/// Durably renames a log's directory, either to make it a stray or to restore it.
 pub fn rename(from: &Path, to: &Path) -> Result<(), StorageError> {
     disk::rename(from, to)?;
     to.parent().map_or(Ok(()), disk::sync_directory)
@@ -164,7 +168,7 @@ pub fn read_description(directory: &Path) -> Result<Option<Vec<u8>>, StorageErro
     disk::read_small(&directory.join(DESCRIPTION))
 }
 
-/// Durably writes the broker's metadata about a stray (a log that is kept but not served).
+/// Durably writes the broker's metadata about a stray.
 pub fn write_description(directory: &Path, description: &[u8]) -> Result<(), StorageError> {
     disk::write_atomically(&directory.join(DESCRIPTION), description)?;
     disk::sync_directory(directory)
@@ -174,7 +178,7 @@ pub fn remove_description(directory: &Path) -> Result<(), StorageError> {
     disk::remove(&directory.join(DESCRIPTION))
 }
 
-/// Sets the topic id of a stray (a log that is kept but not served).
+/// Sets the topic id of a stray.
 pub fn write_topic_id(directory: &Path, topic_id: Uuid) -> Result<(), StorageError> {
     directory::write_topic_id(directory, topic_id)?;
     directory::metadata_file(directory)?.sync()
@@ -183,7 +187,7 @@ pub fn write_topic_id(directory: &Path, topic_id: Uuid) -> Result<(), StorageErr
 /// A prepared backup of the last records of a log. Execute it without the partition's lock. The log
 /// must not be compacted meanwhile.
 #[derive(Debug)]
-pub struct SuffixCopy {
+pub struct SuffixBackup {
     pub summary: Summary,
     /// The leader epoch of the record before the first copied one; `None` if the whole log is
     /// copied.
@@ -194,14 +198,14 @@ pub struct SuffixCopy {
     parts: Vec<(i64, PathBuf, Range<u32>)>,
 }
 
-impl SuffixCopy {
-    /// Durably copies the records to a new stray (a log that is kept but not served), named by
-    /// [`path_for`]. Until the copy is complete, its directory is named like that of a deleted log,
-    /// so that a crash leaves no partial stray.
+impl SuffixBackup {
+    /// Durably copies the records to a new stray, named by [`path_for`]. Until the copy is
+    /// complete, its directory is named like that of a deleted log, so that a crash leaves no
+    /// partial stray.
     pub fn execute(&self, unique: Uuid, description: &[u8]) -> Result<(), StorageError> {
         let partial = directory::retired_path(&self.directory, unique, "delete");
         if let Err(error) = self.write(&partial, description) {
-            DeletedLog::left_at(partial).remove()?;
+            DeletedLog::from_renamed_directory(partial).remove()?;
             return Err(error);
         }
         rename(&partial, &path_for(&self.directory, unique))
@@ -221,10 +225,9 @@ impl SuffixCopy {
     }
 }
 
-/// Why the records of a stray (a log that is kept but not served) could not be appended to a live
-/// log.
+/// Why the records of a stray could not be appended to a live log.
 #[derive(Debug, thiserror::Error)]
-pub enum SpliceError {
+pub enum AppendStrayError {
     #[error(transparent)]
     Log(#[from] LogError),
     #[error(transparent)]
@@ -244,15 +247,15 @@ impl Log {
     }
 
     /// Plans a backup of the records that [`Log::truncate_to`] would remove.
-    pub fn plan_suffix_copy(&mut self, offset: i64) -> Result<SuffixCopy, LogError> {
+    pub fn plan_suffix_backup(&mut self, offset: i64) -> Result<SuffixBackup, LogError> {
         // Increment the truncation count to invalidate any compaction that is in progress.
         self.truncations += 1;
-        let cut = self.find_cut(offset)?;
+        let cut = self.find_truncation_point(offset)?;
         let mut parts = Vec::new();
         let mut position = cut.position;
         for segment in &self.segments[cut.segment..] {
             let bytes = std::mem::take(&mut position)..segment.size;
-            let path = segment_path(&self.home.directory, segment.base_offset, "log");
+            let path = segment_path(&self.location.directory, segment.base_offset, "log");
             parts.push((segment.base_offset.max(cut.offset), path, bytes));
         }
         let summary = Summary {
@@ -261,14 +264,14 @@ impl Log {
             active_base_offset: self.active_base_offset().max(cut.offset),
             ..self.summary()
         };
-        let (directory, topic_id) = (self.home.directory.clone(), self.topic_id);
+        let (directory, topic_id) = (self.location.directory.clone(), self.topic_id);
         let previous_epoch = self.epoch_of(cut.offset - 1);
-        Ok(SuffixCopy { summary, previous_epoch, directory, topic_id, parts })
+        Ok(SuffixBackup { summary, previous_epoch, directory, topic_id, parts })
     }
 
-    /// Appends the batches of a stray (a log that is kept but not served) with their original
-    /// offsets and leader epochs, and syncs this log.
-    pub fn append_stray(&mut self, stray: &Path, now_ms: i64) -> Result<(), SpliceError> {
+    /// Appends the batches of a stray with their original offsets and leader epochs, and syncs this
+    /// log.
+    pub fn append_stray(&mut self, stray: &Path, now_ms: i64) -> Result<(), AppendStrayError> {
         for segment in segments(stray)? {
             let mut scan = scan(stray, segment)?;
             while let Some((_, _, batch)) = scan.next_batch().map_err(LogError::from)? {
@@ -291,5 +294,9 @@ fn segments(directory: &Path) -> Result<Vec<(i64, u64)>, LogError> {
 
 fn scan(directory: &Path, (base_offset, len): (i64, u64)) -> Result<Scanner, LogError> {
     let path = segment_path(directory, base_offset, "log");
-    Ok(Scanner::new(Arc::new(DiskFile::open(&path)?), 0, directory::size_of(&path, len)?))
+    Ok(Scanner::new(
+        Arc::new(DiskFile::open(&path)?),
+        0,
+        directory::checked_segment_size(&path, len)?,
+    ))
 }

@@ -21,21 +21,21 @@ const RECENT_ENTRIES: usize = 16;
 
 /// The broker-wide eviction queue of cached appends, with their total size.
 #[derive(Debug)]
-pub(crate) struct Ring {
-    appends: Mutex<Appends>,
+pub(crate) struct EvictionQueue {
+    appends: Mutex<CachedAppends>,
     bytes_max: usize,
 }
 
 #[derive(Debug, Default)]
-struct Appends {
-    queue: VecDeque<(Arc<Tail>, u64, usize)>,
+struct CachedAppends {
+    queue: VecDeque<(Arc<TailCache>, u64, usize)>,
     bytes: usize,
-    /// The number of appends cached since the last periodic eviction (`Ring::age`). The next
+    /// The number of appends cached since the last periodic eviction (`EvictionQueue::evict_old`). The next
     /// periodic eviction keeps only these.
     young: usize,
 }
 
-impl Ring {
+impl EvictionQueue {
     pub(crate) fn new(bytes_max: usize) -> Self {
         Self { appends: Mutex::default(), bytes_max }
     }
@@ -46,7 +46,7 @@ impl Ring {
 
     /// Counts a newly cached append toward the broker's cache size limit, and evicts the oldest
     /// appends of any partition while the limit is exceeded.
-    fn count(&self, tail: &Arc<Tail>, sequence: u64, bytes: usize) {
+    fn track_append(&self, tail: &Arc<TailCache>, sequence: u64, bytes: usize) {
         let mut appends = lock(&self.appends);
         appends.bytes += bytes;
         appends.young += 1;
@@ -57,7 +57,7 @@ impl Ring {
     }
 
     /// Evicts the batches that were cached before the previous call of this method.
-    pub(crate) fn age(&self) {
+    pub(crate) fn evict_old(&self) {
         let mut appends = lock(&self.appends);
         let evicted = appends.evict_while(|appends| appends.queue.len() > appends.young);
         appends.young = 0;
@@ -70,9 +70,9 @@ impl Ring {
     }
 }
 
-impl Appends {
+impl CachedAppends {
     /// Dequeues the oldest appends while the condition holds.
-    fn evict_while(&mut self, condition: impl Fn(&Self) -> bool) -> Vec<(Arc<Tail>, u64)> {
+    fn evict_while(&mut self, condition: impl Fn(&Self) -> bool) -> Vec<(Arc<TailCache>, u64)> {
         let mut evicted = Vec::new();
         while condition(self) {
             let Some((tail, sequence, bytes)) = self.queue.pop_front() else { break };
@@ -83,7 +83,7 @@ impl Appends {
     }
 }
 
-fn evict(appends: Vec<(Arc<Tail>, u64)>) {
+fn evict(appends: Vec<(Arc<TailCache>, u64)>) {
     for (tail, sequence) in appends {
         tail.evict(sequence);
     }
@@ -91,7 +91,7 @@ fn evict(appends: Vec<(Arc<Tail>, u64)>) {
 
 /// The in-memory cache of one log's most recent batches.
 #[derive(Debug, Default)]
-pub(crate) struct Tail {
+pub(crate) struct TailCache {
     entries: Mutex<Entries>,
 }
 
@@ -110,11 +110,11 @@ pub(crate) struct TailEntry {
     pub(crate) bytes: Bytes,
 }
 
-impl Tail {
+impl TailCache {
     /// Caches newly appended batches, which must directly follow the cached ones.
     pub(crate) fn push(
         self: &Arc<Self>,
-        ring: &Ring,
+        ring: &EvictionQueue,
         base_offset: i64,
         last_offset: i64,
         bytes: Bytes,
@@ -128,12 +128,12 @@ impl Tail {
         entries.next_sequence += 1;
         entries.queue.push_back(TailEntry { sequence, base_offset, last_offset, bytes });
         drop(entries);
-        ring.count(self, sequence, cost);
+        ring.track_append(self, sequence, cost);
     }
 
     /// Returns cached appends, starting with the one that contains `offset`, until `enough` returns
     /// true. Returns `None` if the cache starts after `offset`.
-    pub(crate) fn from(
+    pub(crate) fn entries_from(
         &self,
         offset: i64,
         mut enough: impl FnMut(&TailEntry) -> bool,
@@ -162,7 +162,7 @@ impl Tail {
     }
 
     /// Evicts the entries that start before `offset`, after compaction has rewritten them on disk.
-    pub(crate) fn forget_before(&self, offset: i64) {
+    pub(crate) fn evict_before(&self, offset: i64) {
         let mut entries = lock(&self.entries);
         while entries.queue.front().is_some_and(|entry| entry.base_offset < offset) {
             entries.queue.pop_front();
@@ -190,25 +190,26 @@ impl Tail {
 mod tests {
     use super::*;
 
-    fn offsets(tail: &Tail) -> Vec<i64> {
+    fn offsets(tail: &TailCache) -> Vec<i64> {
         lock(&tail.entries).queue.iter().map(|entry| entry.base_offset).collect()
     }
 
     #[test]
     fn aging_evicts_entries_older_than_the_previous_call() {
-        let (ring, busy, idle) = (Ring::new(1 << 20), Arc::new(Tail::default()), Arc::default());
-        let push = |tail: &Arc<Tail>, offset| {
+        let (ring, busy, idle) =
+            (EvictionQueue::new(1 << 20), Arc::new(TailCache::default()), Arc::default());
+        let push = |tail: &Arc<TailCache>, offset| {
             tail.push(&ring, offset, offset, Bytes::from_static(b"batch"));
         };
         push(&busy, 0);
         push(&idle, 0);
-        ring.age();
+        ring.evict_old();
         push(&busy, 1);
         assert_eq!((offsets(&busy), offsets(&idle)), (vec![0, 1], vec![0]));
-        ring.age();
+        ring.evict_old();
         assert_eq!((offsets(&busy), offsets(&idle)), (vec![1], vec![]));
         assert_eq!(ring.bytes(), b"batch".len() + ENTRY_BYTES);
-        ring.age();
+        ring.evict_old();
         assert_eq!((offsets(&busy), ring.bytes()), (vec![], 0));
     }
 }

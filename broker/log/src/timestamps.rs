@@ -24,12 +24,12 @@ pub struct TimestampOffset {
 /// A lookup of an offset by timestamp, planned under the partition's lock and executed without it.
 #[derive(Debug)]
 pub struct TimestampSearch {
-    target: Target,
-    scope: Scope,
+    target: SearchTarget,
+    scope: SearchScope,
 }
 
 #[derive(Debug)]
-enum Target {
+enum SearchTarget {
     /// Searches for the first record with this timestamp or a later one.
     AtOrAfter(Vec<Scanner>, i64),
     /// Searches for the first record with the largest timestamp. Holds a scanner for each candidate
@@ -40,7 +40,7 @@ enum Target {
 /// The limits of a lookup by timestamp: the offsets to search, and the maximum decompressed batch
 /// size.
 #[derive(Debug)]
-struct Scope {
+struct SearchScope {
     offsets: Range<i64>,
     inflated_bytes_max: usize,
 }
@@ -56,17 +56,17 @@ impl Log {
         let mut scans = Vec::new();
         for (index, segment) in self.segments.iter().enumerate() {
             let end = self.segments.get(index + 1).map_or(self.log_end_offset, |it| it.base_offset);
-            let max = segment.max_timestamp(&self.home)?;
+            let max = segment.max_timestamp(&self.location)?;
             if end <= self.log_start_offset || max.is_none_or(|max| max.timestamp < timestamp) {
                 continue;
             }
-            let from = segment.offset_before(&self.home, timestamp)?.max(self.log_start_offset);
-            scans.push(segment.scan_to(&self.home, from)?);
+            let from = segment.offset_before(&self.location, timestamp)?.max(self.log_start_offset);
+            scans.push(segment.scan_from_offset(&self.location, from)?);
             if scans.len() == SEGMENTS_MAX {
                 break;
             }
         }
-        Ok(self.search(Target::AtOrAfter(scans, timestamp), limit_offset))
+        Ok(self.search(SearchTarget::AtOrAfter(scans, timestamp), limit_offset))
     }
 
     /// Plans the search for the first record with the largest timestamp from the log start offset
@@ -81,24 +81,28 @@ impl Log {
             if end <= self.log_start_offset || segment.base_offset >= limit_offset {
                 continue;
             }
-            let Some(max) = segment.max_timestamp(&self.home)? else { continue };
+            let Some(max) = segment.max_timestamp(&self.location)? else { continue };
             if segment.base_offset < self.log_start_offset || max.offset >= limit_offset {
-                scans.push((self.scan_to_max(segment, max, limit_offset)?, max.timestamp));
+                scans.push((
+                    self.scanner_for_max_timestamp(segment, max, limit_offset)?,
+                    max.timestamp,
+                ));
             } else if best.is_none_or(|(_, best)| max.timestamp > best.timestamp) {
                 best = Some((segment, max));
             }
         }
         if let Some((segment, max)) = best {
-            scans.push((self.scan_to_max(segment, max, limit_offset)?, max.timestamp));
+            scans
+                .push((self.scanner_for_max_timestamp(segment, max, limit_offset)?, max.timestamp));
         }
-        Ok(self.search(Target::Largest(scans), limit_offset))
+        Ok(self.search(SearchTarget::Largest(scans), limit_offset))
     }
 
     /// Returns a scanner for finding the segment's largest timestamp below `limit_offset`. The scan
     /// starts at a time index entry before that offset, because earlier batches have smaller
     /// timestamps. If DeleteRecords may have removed that entry's record, the scan starts at the
     /// log start offset instead.
-    fn scan_to_max(
+    fn scanner_for_max_timestamp(
         &self,
         segment: &Segment,
         max: MaxTimestamp,
@@ -109,19 +113,19 @@ impl Log {
         // until an entry is below `limit_offset`.
         for exponent in 0..63 {
             let before = segment
-                .offset_before(&self.home, max.timestamp.saturating_sub((1 << exponent) - 1))?;
+                .offset_before(&self.location, max.timestamp.saturating_sub((1 << exponent) - 1))?;
             if before < limit_offset {
                 from = before;
                 break;
             }
         }
-        Ok(segment.scan_to(&self.home, from.max(self.log_start_offset))?)
+        Ok(segment.scan_from_offset(&self.location, from.max(self.log_start_offset))?)
     }
 
-    fn search(&self, target: Target, limit_offset: i64) -> TimestampSearch {
+    fn search(&self, target: SearchTarget, limit_offset: i64) -> TimestampSearch {
         let offsets = self.log_start_offset..limit_offset.min(self.log_end_offset);
-        let inflated_bytes_max = self.config.stored_inflated_bytes_max();
-        TimestampSearch { target, scope: Scope { offsets, inflated_bytes_max } }
+        let inflated_bytes_max = self.config.stored_decompressed_bytes_max();
+        TimestampSearch { target, scope: SearchScope { offsets, inflated_bytes_max } }
     }
 }
 
@@ -129,14 +133,16 @@ impl TimestampSearch {
     /// Reads batch headers, and the records of the few batches that can hold the result.
     pub fn execute(self) -> Result<Option<TimestampOffset>, ReadError> {
         match self.target {
-            Target::AtOrAfter(scans, timestamp) => self.scope.at_or_after(scans, timestamp),
-            Target::Largest(scans) => self.scope.largest(scans),
+            SearchTarget::AtOrAfter(scans, timestamp) => {
+                self.scope.find_at_or_after(scans, timestamp)
+            }
+            SearchTarget::Largest(scans) => self.scope.find_max_timestamp(scans),
         }
     }
 }
 
-impl Scope {
-    fn at_or_after(
+impl SearchScope {
+    fn find_at_or_after(
         &self,
         scans: Vec<Scanner>,
         timestamp: i64,
@@ -156,7 +162,10 @@ impl Scope {
         Ok(found)
     }
 
-    fn largest(&self, scans: Vec<(Scanner, i64)>) -> Result<Option<TimestampOffset>, ReadError> {
+    fn find_max_timestamp(
+        &self,
+        scans: Vec<(Scanner, i64)>,
+    ) -> Result<Option<TimestampOffset>, ReadError> {
         let rank = |record: TimestampOffset| (record.timestamp, Reverse(record.offset));
         let mut found = None;
         let mut consider = |record: TimestampOffset| {

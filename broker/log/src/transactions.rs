@@ -3,7 +3,7 @@
 use mutants::Mutant;
 use records::{BatchHeader, Marker};
 
-use crate::append::Appended;
+use crate::append::AppendInfo;
 use crate::append_error::AppendError;
 use crate::log::Log;
 use crate::verification::{TransactionalWrite, VerificationGuard};
@@ -44,14 +44,14 @@ impl Log {
         if self.producers.is_in_transaction(write.producer_id, write.producer_epoch)? {
             return Ok(None);
         }
-        let unused = VerificationGuard(self.home.shared.next_guard());
+        let unused = VerificationGuard(self.location.shared.next_verification_guard_id());
         Ok(Some(self.verifications.start(write, unused, now_ms)))
     }
 
     /// Whether the marker is stale: its producer has a higher epoch in this log, or has opened its
     /// next transaction.
-    pub fn supersedes(&self, marker: &Marker) -> bool {
-        self.producers.supersedes(marker)
+    pub fn is_stale_marker(&self, marker: &Marker) -> bool {
+        self.producers.is_stale_marker(marker)
     }
 
     /// Appends a marker as the leader, unless its producer epoch or coordinator epoch is stale.
@@ -60,7 +60,7 @@ impl Log {
         marker: &Marker,
         leader_epoch: i32,
         now_ms: i64,
-    ) -> Result<Appended, AppendError> {
+    ) -> Result<AppendInfo, AppendError> {
         if marker.producer_id < 0 || marker.producer_epoch < 0 {
             return Err(AppendError::InvalidRecord(
                 "a marker needs a producer id and epoch".into(),
@@ -68,7 +68,7 @@ impl Log {
         }
         self.prepare_append()?;
         self.producers.check_marker(marker)?;
-        self.verifications.void(marker);
+        self.verifications.invalidate(marker);
         let batch = marker.to_batch(now_ms);
         let mut batches = vec![(0..batch.len(), BatchHeader::parse(&batch)?)];
         self.write_as_leader(batch, &mut batches, leader_epoch, now_ms)

@@ -8,10 +8,10 @@
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
-use crate::directory::{self, TailCopy};
+use crate::directory::{self, TruncationBackup};
 use crate::disk::{self, StorageError};
-use crate::log::{Cut, Log, LogError};
-use crate::removal::{Extent, Reason, Removal};
+use crate::log::{Log, LogError, TruncationPoint};
+use crate::removal::{RemovalExtent, RemovalReason, RemovalToken};
 use crate::replay;
 use crate::segment::Segment;
 use crate::shared::segment_path;
@@ -22,7 +22,7 @@ const TAIL_COPY_RETENTION_MS: i64 = 7 * 24 * 60 * 60 * 1000;
 impl Log {
     /// Removes everything from `offset` on. Returns the new log end offset, which is lower if
     /// `offset` is inside a batch or a gap.
-    pub fn truncate_to(&mut self, offset: i64, reason: Reason) -> Result<i64, LogError> {
+    pub fn truncate_to(&mut self, offset: i64, reason: RemovalReason) -> Result<i64, LogError> {
         if offset >= self.log_end_offset {
             // No records need truncating, but drop any leader epoch in which nothing was appended.
             // The new leader's log lacks that epoch, so the two logs would otherwise be reported as
@@ -35,15 +35,15 @@ impl Log {
             self.truncate_fully_and_start_at(offset, reason)?;
             return Ok(offset);
         }
-        let cut = self.find_cut(offset)?;
-        let extent = Extent::Offsets(cut.offset, self.log_end_offset);
-        let removal = Removal::begin(&self.home.directory, extent, reason);
+        let cut = self.find_truncation_point(offset)?;
+        let extent = RemovalExtent::Offsets(cut.offset, self.log_end_offset);
+        let removal = RemovalToken::begin(&self.location.directory, extent, reason);
         self.truncations += 1;
         self.tail.clear();
         self.truncate_files(cut, &removal)?;
         let active = &mut self.segments[cut.segment];
-        active.truncate_times(&self.home, cut.offset)?;
-        let end_offset = active.resume(&self.home)?;
+        active.truncate_time_index(&self.location, cut.offset)?;
+        let end_offset = active.prepare_for_appends(&self.location)?;
         self.log_end_offset = end_offset;
         self.producers_are_stale = true;
         self.log_start_offset = self.log_start_offset.min(end_offset);
@@ -60,17 +60,18 @@ impl Log {
         let start_offset = self.log_start_offset;
         // Close the segment's files: if one was unlinked, refetched records written to it would be
         // lost.
-        self.segments[self.segment_index(offset)].close_files(&self.home);
+        self.segments[self.segment_index(offset)].close_files(&self.location);
         // If truncating at `offset` fails, truncate in the previous segment instead. That renames
         // the corrupt segment's file without reading it.
-        let before_segment = self.segment_of(offset) - 1;
-        let truncated = self.truncate_to(offset.max(start_offset), Reason::Corrupt);
-        let truncated = truncated
-            .or_else(|_| self.truncate_to(before_segment.max(start_offset), Reason::Corrupt));
+        let before_segment = self.segment_base_offset_of(offset) - 1;
+        let truncated = self.truncate_to(offset.max(start_offset), RemovalReason::Corrupt);
+        let truncated = truncated.or_else(|_| {
+            self.truncate_to(before_segment.max(start_offset), RemovalReason::Corrupt)
+        });
         truncated.or_else(|error| {
-            let directory = self.home.directory.display();
+            let directory = self.location.directory.display();
             tracing::warn!(%directory, offset, %error, "failed to truncate at the corrupt batch");
-            self.truncate_fully_and_start_at(start_offset, Reason::Corrupt)?;
+            self.truncate_fully_and_start_at(start_offset, RemovalReason::Corrupt)?;
             Ok(start_offset)
         })
     }
@@ -79,10 +80,10 @@ impl Log {
     pub fn truncate_fully_and_start_at(
         &mut self,
         offset: i64,
-        reason: Reason,
+        reason: RemovalReason,
     ) -> Result<(), LogError> {
-        let extent = Extent::Offsets(self.segments[0].base_offset, self.log_end_offset);
-        let removal = Removal::begin(&self.home.directory, extent, reason);
+        let extent = RemovalExtent::Offsets(self.segments[0].base_offset, self.log_end_offset);
+        let removal = RemovalToken::begin(&self.location.directory, extent, reason);
         self.truncations += 1;
         self.tail.clear();
         // Mark the log as failed until all steps below have succeeded. The log has a segment at
@@ -90,19 +91,22 @@ impl Log {
         self.has_failed = true;
         // Keep the old segments as backups until their offsets are fetched again, because the
         // leader's log may be corrupt.
-        let keeps_until_fetched =
-            reason == Reason::MissedPurge && self.home.spare_bytes() / 2 >= self.size_bytes();
+        let keeps_until_fetched = reason == RemovalReason::MissedPurge
+            && self.location.spare_bytes() / 2 >= self.size_bytes();
         loop {
-            let copy =
-                self.remove_segment_files(0, &removal, keeps_until_fetched || reason.keeps_copy())?;
+            let copy = self.remove_segment_files(
+                0,
+                &removal,
+                keeps_until_fetched || reason.keeps_backup(),
+            )?;
             self.copies_until_fetched.extend(copy.filter(|_| keeps_until_fetched));
             if self.segments.len() == 1 {
                 break;
             }
             self.segments.remove(0);
         }
-        self.segments[0] = Segment::without_file(&self.home, offset, 0);
-        self.segments[0].create_file(&self.home)?;
+        self.segments[0] = Segment::without_file(&self.location, offset, 0);
+        self.segments[0].create_file(&self.location)?;
         self.has_failed = false;
         self.directory_changes += 1;
         self.log_start_offset = offset;
@@ -117,69 +121,75 @@ impl Log {
         self.producers_are_stale = false;
         self.verifications.clear();
         self.snapshot_offset = -1;
-        self.forget_corruption()?;
-        replay::remove_snapshots(&self.home.directory)?;
+        self.clear_corruption_marker()?;
+        replay::remove_snapshots(&self.location.directory)?;
         Ok(())
     }
 
-    /// The `.truncated` files that may contain `offset`, for [`crate::stray::read_tail_copy`].
-    pub fn tail_copies_with(&self, offset: i64) -> Vec<PathBuf> {
+    /// The `.truncated` files that may contain `offset`, for [`crate::inapplicable_key_error::read_truncation_backups`].
+    pub fn truncation_backups_containing(&self, offset: i64) -> Vec<PathBuf> {
         let copies = self.tail_copies.iter().rev();
         // Ignore the end offset in the file name: the backup of a torn write may extend beyond it.
         let copies = copies.filter(|it| it.start_offset <= offset);
-        copies.map(|it| it.path(&self.home.directory)).collect()
+        copies.map(|it| it.path(&self.location.directory)).collect()
     }
 
     /// The offset from which this log may be the only copy of committed records. It is persisted.
-    pub fn hold(&self) -> Option<i64> {
+    pub fn sole_copy_offset(&self) -> Option<i64> {
         self.hold
     }
 
-    pub fn set_hold(&mut self, hold: Option<i64>) -> Result<(), StorageError> {
+    pub fn set_sole_copy_offset(&mut self, hold: Option<i64>) -> Result<(), StorageError> {
         if self.hold == hold {
             return Ok(());
         }
-        let path = self.home.directory.join(directory::HOLD);
+        let path = self.location.directory.join(directory::HOLD);
         match hold {
             Some(offset) => disk::write_atomically(&path, offset.to_string().as_bytes())?,
             None => disk::remove(&path)?,
         }
         self.hold = hold;
-        disk::sync_directory(&self.home.directory)
+        disk::sync_directory(&self.location.directory)
     }
 
     /// Locates the batch that contains or follows `offset`.
-    pub(crate) fn find_cut(&self, offset: i64) -> Result<Cut, LogError> {
+    pub(crate) fn find_truncation_point(&self, offset: i64) -> Result<TruncationPoint, LogError> {
         let segment =
             self.segments.partition_point(|it| it.base_offset <= offset).saturating_sub(1);
         let found = &self.segments[segment];
         if offset <= found.base_offset {
-            return Ok(Cut { segment, position: 0, offset });
+            return Ok(TruncationPoint { segment, position: 0, offset });
         }
-        let mut scan = found.scan_to(&self.home, offset)?;
+        let mut scan = found.scan_from_offset(&self.location, offset)?;
         while let Some((position, header)) = scan.next_header()? {
             if header.last_offset() >= offset {
-                return Ok(Cut { segment, position, offset: offset.min(header.base_offset) });
+                return Ok(TruncationPoint {
+                    segment,
+                    position,
+                    offset: offset.min(header.base_offset),
+                });
             }
         }
-        Ok(Cut { segment, position: found.size, offset })
+        Ok(TruncationPoint { segment, position: found.size, offset })
     }
 
     /// Removes the data after the truncation point, last segment first, so that a crash leaves a
     /// log without holes.
     pub(crate) fn truncate_files(
         &mut self,
-        cut: Cut,
-        removal: &Removal,
+        cut: TruncationPoint,
+        removal: &RemovalToken,
     ) -> Result<(), StorageError> {
         if let Some(flag) = self.truncation_flag.take() {
             flag.store(true, Ordering::Release);
         }
-        if removal.reason().keeps_copy() && cut.position < self.segments[cut.segment].size {
-            match self.copy_tail(cut) {
+        if removal.reason().keeps_backup() && cut.position < self.segments[cut.segment].size {
+            match self.back_up_truncated_bytes(cut) {
                 // If the disk is full, truncate the torn write without a backup. The log must still
                 // open, or retention could never free space.
-                Err(error) if error.is_out_of_space() && removal.reason() == Reason::TornTail => {
+                Err(error)
+                    if error.is_out_of_space() && removal.reason() == RemovalReason::TornTail =>
+                {
                     tracing::warn!(%error, "no copy of the torn tail is kept");
                 }
                 copied => copied?,
@@ -189,22 +199,23 @@ impl Log {
             self.remove_segment_files(
                 self.segments.len() - 1,
                 removal,
-                removal.reason().keeps_copy(),
+                removal.reason().keeps_backup(),
             )?;
             self.segments.pop();
         }
-        self.segments[cut.segment].truncate(&self.home, cut.position, removal)
+        self.segments[cut.segment].truncate(&self.location, cut.position, removal)
     }
 
     /// Backs up the segment's bytes after the truncation point `cut` in a `.truncated` file. The
     /// backup is synced only if it includes flushed records, so that an ordinary failover needs no
     /// sync.
-    fn copy_tail(&mut self, cut: Cut) -> Result<(), StorageError> {
-        let (directory, segment) = (&self.home.directory, &self.segments[cut.segment]);
-        let copy = self.next_tail_copy(cut.offset);
+    fn back_up_truncated_bytes(&mut self, cut: TruncationPoint) -> Result<(), StorageError> {
+        let (directory, segment) = (&self.location.directory, &self.segments[cut.segment]);
+        let copy = self.next_truncation_backup(cut.offset);
         let temporary = directory.join("tail.tmp");
         disk::remove(&temporary)?;
-        let file = segment.log(&self.home)?.copy_to(cut.position..segment.size, &temporary)?;
+        let file =
+            segment.log_file(&self.location)?.copy_to(cut.position..segment.size, &temporary)?;
         disk::rename(&temporary, &copy.path(directory))?;
         self.tail_copies.push(copy);
         if cut.offset < self.recovery_point {
@@ -217,27 +228,30 @@ impl Log {
     fn remove_segment_files(
         &mut self,
         index: usize,
-        removal: &Removal,
+        removal: &RemovalToken,
         keeps_copy: bool,
-    ) -> Result<Option<TailCopy>, StorageError> {
-        let (directory, segment) = (&self.home.directory, &self.segments[index]);
+    ) -> Result<Option<TruncationBackup>, StorageError> {
+        let (directory, segment) = (&self.location.directory, &self.segments[index]);
         let records = segment_path(directory, segment.base_offset, "log");
         // After an I/O error, assume that the file still exists.
         let may_have_records = || records.try_exists().unwrap_or(true) && !records.is_dir();
         let copy = (keeps_copy && segment.size > 0 && may_have_records())
-            .then(|| self.next_tail_copy(segment.base_offset));
+            .then(|| self.next_truncation_backup(segment.base_offset));
         if let Some(copy) = copy {
             disk::rename_records(&records, &copy.path(directory), removal)?;
             self.tail_copies.push(copy);
         }
-        segment.retire(&self.home, &[], removal)?.iter().try_for_each(|path| disk::remove(path))?;
+        segment
+            .rename_as_deleted(&self.location, &[], removal)?
+            .iter()
+            .try_for_each(|path| disk::remove(path))?;
         Ok(copy)
     }
 
-    fn next_tail_copy(&self, start_offset: i64) -> TailCopy {
+    fn next_truncation_backup(&self, start_offset: i64) -> TruncationBackup {
         // The end offset of a torn write is unknown, so let the backup cover at least one offset.
         let end_offset = self.log_end_offset.max(start_offset + 1);
-        let mut copy = TailCopy { start_offset, end_offset, created_ms: self.appended_ms };
+        let mut copy = TruncationBackup { start_offset, end_offset, created_ms: self.appended_ms };
         while self.tail_copies.contains(&copy) {
             copy.created_ms += 1;
         }
@@ -246,20 +260,21 @@ impl Log {
 
     /// Schedules the deletion of `.truncated` files that have expired or are below the log start
     /// offset.
-    pub(crate) fn expire_tail_copies(&mut self, now_ms: i64) -> Result<(), StorageError> {
+    pub(crate) fn expire_truncation_backups(&mut self, now_ms: i64) -> Result<(), StorageError> {
         let fetched =
             self.copies_until_fetched.extract_if(.., |it| it.end_offset <= self.log_end_offset);
         let fetched = Vec::from_iter(fetched);
-        let is_expired = |copy: &mut TailCopy| {
+        let is_expired = |copy: &mut TruncationBackup| {
             fetched.contains(copy)
                 || copy.end_offset <= self.log_start_offset
                 || now_ms.saturating_sub(copy.created_ms) > TAIL_COPY_RETENTION_MS
         };
         for copy in self.tail_copies.extract_if(.., is_expired) {
-            let path = copy.path(&self.home.directory);
+            let path = copy.path(&self.location.directory);
             // Skip a backup file that an operator has moved away.
             if path.is_file() {
-                let removal = Removal::begin(&path, Extent::All, Reason::CopyExpired);
+                let removal =
+                    RemovalToken::begin(&path, RemovalExtent::All, RemovalReason::CopyExpired);
                 let deleted = path.with_extension("deleted");
                 disk::rename_records(&path, &deleted, &removal)?;
                 self.retired.push((deleted, i64::MIN));

@@ -7,7 +7,7 @@ use std::ops::Range;
 use mutants::Mutant;
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Unstable {
+pub(crate) struct UnstableTransactions {
     /// The start time of each open transaction, by first offset.
     open: BTreeMap<i64, i64>,
     /// The offset ranges of completed transactions, from the first record to the marker, sorted by
@@ -16,7 +16,7 @@ pub(crate) struct Unstable {
     ended: VecDeque<Range<i64>>,
 }
 
-impl Unstable {
+impl UnstableTransactions {
     pub(crate) fn begin(&mut self, first_offset: i64, now_ms: i64) {
         self.open.insert(first_offset, now_ms);
     }
@@ -51,7 +51,7 @@ impl Unstable {
 
     /// Copies from `previous` the transactions that ended below `offset`, because a producer
     /// snapshot at that offset does not list them.
-    pub(crate) fn inherit(&mut self, previous: &Self, offset: i64) {
+    pub(crate) fn copy_ended_below(&mut self, previous: &Self, offset: i64) {
         self.ended = previous.ended.iter().filter(|it| it.end < offset).cloned().collect();
     }
 }

@@ -18,7 +18,7 @@ pub(crate) type Batches = Vec<(Range<usize>, BatchHeader)>;
 
 /// A record set that a leader may append.
 #[derive(Debug)]
-pub struct Validated {
+pub struct ValidatedRecords {
     pub(crate) record_set: Bytes,
     /// The batch headers, with `max_timestamp` computed from the records. The append corrects the
     /// header in the bytes if it differs.
@@ -30,22 +30,22 @@ pub struct Validated {
     received_bytes: usize,
 }
 
-impl Validated {
+impl ValidatedRecords {
     /// Validates a produced record set against the topic's configuration.
     pub fn new(record_set: Bytes, config: &LogConfig, now_ms: i64) -> Result<Self, AppendError> {
         let mut budget_bytes = usize::MAX;
-        Self::within(&record_set, config, now_ms, &mut budget_bytes)
+        Self::with_budget(&record_set, config, now_ms, &mut budget_bytes)
     }
 
     /// Like [`Self::new`], but subtracts decompressed bytes from `budget_bytes`, and stops early
     /// with [`AppendError::DecompressedTooLarge`] if that runs out.
-    pub fn within(
+    pub fn with_budget(
         record_set: &Bytes,
         config: &LogConfig,
         now_ms: i64,
         budget_bytes: &mut usize,
     ) -> Result<Self, AppendError> {
-        *budget_bytes = config.inflated_bytes_max().min(*budget_bytes);
+        *budget_bytes = config.decompressed_bytes_max().min(*budget_bytes);
         let validator = Validator { config, now_ms };
         let mut batches = Batches::with_capacity(1);
         // The output buffer, allocated only when the first batch has to be rewritten.
@@ -53,11 +53,11 @@ impl Validated {
         let (mut read, mut bytes) = (0, 0);
         while read < record_set.len() {
             let rest = record_set.slice(read..);
-            let mut header = validator.header(&rest)?;
+            let mut header = validator.validate_header(&rest)?;
             let size = header.size_bytes();
-            if let Some(codec) = validator.records(&mut header, &rest, budget_bytes)? {
-                let batch = rewrite(&rest, codec, config.inflated_bytes_max())?;
-                validator.size(batch.len())?;
+            if let Some(codec) = validator.validate_records(&mut header, &rest, budget_bytes)? {
+                let batch = rewrite(&rest, codec, config.decompressed_bytes_max())?;
+                validator.validate_size(batch.len())?;
                 let max_timestamp = header.max_timestamp;
                 header = BatchHeader { max_timestamp, ..BatchHeader::parse(&batch)? };
                 copy.get_or_insert_with(|| record_set[..read].to_vec()).extend_from_slice(&batch);
@@ -98,7 +98,7 @@ impl Validated {
     }
 
     /// Disables the sequence check, for a coordinator that writes on behalf of a producer.
-    pub fn without_sequences(self) -> Self {
+    pub fn without_sequence_check(self) -> Self {
         Self { has_sequences: false, ..self }
     }
 
@@ -118,9 +118,9 @@ struct Validator<'a> {
 }
 
 impl Validator<'_> {
-    fn header(&self, batch: &[u8]) -> Result<BatchHeader, AppendError> {
+    fn validate_header(&self, batch: &[u8]) -> Result<BatchHeader, AppendError> {
         let header = BatchHeader::parse_produced(batch)?;
-        self.size(header.size_bytes())?;
+        self.validate_size(header.size_bytes())?;
         if header.is_transactional() && !header.has_producer_id() {
             return Err(AppendError::InvalidRecord(
                 "a transactional batch needs a producer id".into(),
@@ -129,7 +129,7 @@ impl Validator<'_> {
         Ok(header)
     }
 
-    fn size(&self, bytes: usize) -> Result<(), AppendError> {
+    fn validate_size(&self, bytes: usize) -> Result<(), AppendError> {
         let bytes_max = self.config.max_message_bytes as usize;
         if bytes > bytes_max {
             return Err(AppendError::MessageTooLarge { bytes, bytes_max });
@@ -139,7 +139,7 @@ impl Validator<'_> {
 
     /// Checks the records and corrects `header.max_timestamp`. Returns the target codec if the
     /// batch must be rewritten.
-    fn records(
+    fn validate_records(
         &self,
         header: &mut BatchHeader,
         batch: &Bytes,
@@ -148,7 +148,7 @@ impl Validator<'_> {
         let source = header.codec()?;
         let target = self.config.compression.unwrap_or(source);
         let mut must_rewrite = source != target;
-        if source != Codec::None && !must_rewrite && self.trusts(header) {
+        if source != Codec::None && !must_rewrite && self.can_skip_record_validation(header) {
             return Ok(None);
         }
         let timestamp_type = header.timestamp_type();
@@ -159,7 +159,7 @@ impl Validator<'_> {
             must_rewrite |= record.offset_delta != record.index;
             if self.config.compact && !record.has_key {
                 errors.push(record.index, RecordError::MissingKey);
-            } else if let Err(error) = self.timestamp(timestamp_type, record.timestamp) {
+            } else if let Err(error) = self.validate_timestamp(timestamp_type, record.timestamp) {
                 errors.push(record.index, error);
             }
         })?;
@@ -172,8 +172,9 @@ impl Validator<'_> {
 
     /// Whether a compressed batch can be accepted by validating only its header, without
     /// decompressing the records.
-    fn trusts(&self, header: &BatchHeader) -> bool {
-        let is_valid = |timestamp| self.timestamp(header.timestamp_type(), timestamp).is_ok();
+    fn can_skip_record_validation(&self, header: &BatchHeader) -> bool {
+        let is_valid =
+            |timestamp| self.validate_timestamp(header.timestamp_type(), timestamp).is_ok();
         !self.config.validate_compressed_records
             && !self.config.compact
             // Validate the records if the header's maximum timestamp is impossible. The Sarama
@@ -183,7 +184,11 @@ impl Validator<'_> {
             && is_valid(header.max_timestamp)
     }
 
-    fn timestamp(&self, sent_as: TimestampType, timestamp: i64) -> Result<(), RecordError> {
+    fn validate_timestamp(
+        &self,
+        sent_as: TimestampType,
+        timestamp: i64,
+    ) -> Result<(), RecordError> {
         if sent_as == TimestampType::LogAppendTime {
             return Err(RecordError::TimestampType);
         }

@@ -33,7 +33,7 @@ pub struct TransactionalWrite {
 }
 
 #[derive(Debug)]
-struct Pending {
+struct PendingVerification {
     guard: VerificationGuard,
     producer_epoch: i16,
     /// The sequence number at which the producer must start. It prevents a later batch from being
@@ -43,7 +43,7 @@ struct Pending {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Verifications(BTreeMap<i64, Pending>);
+pub(crate) struct Verifications(BTreeMap<i64, PendingVerification>);
 
 impl Verifications {
     /// Starts or continues the verification of a producer's transaction. Returns the producer's
@@ -61,7 +61,8 @@ impl Verifications {
         }
         let producer_epoch = write.producer_epoch;
         let first_sequence = if write.bumps_epoch { 0 } else { write.base_sequence };
-        let new = Pending { guard: unused, producer_epoch, first_sequence, used_ms: now_ms };
+        let new =
+            PendingVerification { guard: unused, producer_epoch, first_sequence, used_ms: now_ms };
         let pending = self.0.entry(write.producer_id).or_insert(new);
         if producer_epoch > pending.producer_epoch {
             (pending.producer_epoch, pending.first_sequence) = (producer_epoch, first_sequence);
@@ -98,9 +99,10 @@ impl Verifications {
     /// marker bumps the epoch, a guard of the new epoch is kept: it belongs to the next
     /// transaction, which can start while markers are being written. The bump already fences the
     /// old batches.
-    pub(crate) fn void(&mut self, marker: &Marker) {
-        let is_next =
-            |it: &Pending| marker.bumps_epoch() && it.producer_epoch >= marker.producer_epoch;
+    pub(crate) fn invalidate(&mut self, marker: &Marker) {
+        let is_next = |it: &PendingVerification| {
+            marker.bumps_epoch() && it.producer_epoch >= marker.producer_epoch
+        };
         if !self.0.get(&marker.producer_id).is_some_and(is_next) {
             self.0.remove(&marker.producer_id);
         }

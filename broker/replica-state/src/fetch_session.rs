@@ -81,7 +81,7 @@ pub struct Session<K, T> {
     by_key: HashMap<K, u32>,
     next_index: u32,
     peak_len: usize,
-    /// Counts the calls of [`Session::candidates`], so that each call selects a partition only
+    /// Counts the calls of [`Session::partitions_to_read`], so that each call selects a partition only
     /// once.
     round: u64,
     left_out: VecDeque<u32>,
@@ -106,7 +106,12 @@ impl<K, T> Default for Session<K, T> {
 impl<K: Clone + Eq + Hash, T> Session<K, T> {
     /// Adds a partition to the session or updates its fetch parameters, so that the current fetch
     /// reads it. Returns the partition's index in the session if it was added.
-    pub fn want(&mut self, key: K, wanted: FetchParams, host: impl FnOnce(&K) -> T) -> Option<u32> {
+    pub fn add_or_update(
+        &mut self,
+        key: K,
+        wanted: FetchParams,
+        host: impl FnOnce(&K) -> T,
+    ) -> Option<u32> {
         if let Some(index) = self.by_key.get(&key) {
             let entry = self.entries.get_mut(index).expect("both maps name the same entries");
             (entry.wanted, entry.is_suspended) = (wanted, false);
@@ -138,7 +143,7 @@ impl<K: Clone + Eq + Hash, T> Session<K, T> {
 
     /// Returns the session indexes of the partitions that this fetch must read, without duplicates.
     /// `moved` lists the partitions whose offsets changed since the last call.
-    pub fn candidates(&mut self, moved: Vec<u32>) -> Vec<u32> {
+    pub fn partitions_to_read(&mut self, moved: Vec<u32>) -> Vec<u32> {
         self.round += 1;
         let mut candidates: Vec<u32> = std::mem::take(&mut self.left_out).into();
         candidates.extend(moved);
@@ -154,8 +159,8 @@ impl<K: Clone + Eq + Hash, T> Session<K, T> {
 
     /// Records the result of reading a partition, which decides whether the next fetch reads it
     /// again.
-    pub fn record_outcome(&mut self, index: u32, look: ReadOutcome) {
-        match look {
+    pub fn record_outcome(&mut self, index: u32, outcome: ReadOutcome) {
+        match outcome {
             ReadOutcome::Complete => {}
             ReadOutcome::Served => self.hot.push_back(index),
             ReadOutcome::LeftOut if mutants::active(Mutant::ForgetLeftOutPartitions) => {}

@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_share_a_budget_that_idle_sessions_give_back() {
+    fn client_sessions_share_a_partition_limit_and_idle_ones_expire() {
         let mut cache = SessionCache::new(10, 100, 0);
         (1..=3).for_each(|id| cache.insert(id, (), id == 3, 0));
         assert!(cache.resize(1, 60) && cache.resize(2, 40));

@@ -64,7 +64,7 @@ const UNKNOWN_OFFSET: i64 = -1;
 const SILENT_FOLLOWERS_MIN: usize = 2;
 
 /// A broker's view of the other brokers at one moment, shared by all partitions.
-pub struct Peers<'a> {
+pub struct PeerLiveness<'a> {
     pub now_ms: i64,
     /// `replica.lag.time.max.ms`: how long a follower may lag before it leaves the ISR.
     pub lag_max_ms: i64,
@@ -85,10 +85,10 @@ pub struct Peers<'a> {
     pub silent_since_ms: &'a dyn Fn(BrokerId) -> i64,
 }
 
-impl Peers<'_> {
+impl PeerLiveness<'_> {
     /// Whether a follower has fetched nothing for longer than `silence_max_ms`. The time before
     /// `since_ms`, when this broker began to lead the partition, does not count.
-    fn is_silent(&self, broker: BrokerId, since_ms: i64) -> bool {
+    fn has_stopped_fetching(&self, broker: BrokerId, since_ms: i64) -> bool {
         self.now_ms - (self.silent_since_ms)(broker).max(since_ms) > self.silence_max_ms
     }
 
@@ -193,7 +193,7 @@ impl Leader {
     /// Records that the follower has all records below `fetch_offset`. Returns false and changes
     /// nothing if the replica is offline or the fetch has a stale broker epoch. A long poll can
     /// outlive the follower process that sent it, and that process's records may have been lost.
-    pub fn fetched(
+    pub fn record_fetch(
         &mut self,
         broker: BrokerId,
         broker_epoch: i64,
@@ -248,7 +248,7 @@ impl Leader {
         high_watermark: i64,
         log_end_offset: i64,
         min_isr: usize,
-        peers: &Peers<'_>,
+        peers: &PeerLiveness<'_>,
     ) -> IsrChange {
         if self.pending.is_some() {
             return IsrChange::Nothing;
@@ -269,7 +269,7 @@ impl Leader {
                     }
                 }
             } else if follower.has_caught_up(high_watermark, self.epoch_start_offset)
-                && !peers.is_silent(*id, self.since_ms)
+                && !peers.has_stopped_fetching(*id, self.since_ms)
             {
                 let is_online = follower.state == ReplicaState::Online;
                 match is_online && (peers.is_active)(*id, follower.broker_epoch) {
@@ -302,7 +302,7 @@ impl Leader {
 
     /// The ISR that this leader proposes in order to resign: the current ISR without itself. `None`
     /// if no other replica is in sync, or if an ISR change is pending.
-    pub(crate) fn resignation(&self) -> Option<BTreeSet<BrokerId>> {
+    pub(crate) fn resignation_isr(&self) -> Option<BTreeSet<BrokerId>> {
         let others: BTreeSet<BrokerId> =
             self.isr.iter().copied().filter(|id| *id != self.me).collect();
         (self.pending.is_none() && !others.is_empty()).then_some(others)
@@ -313,15 +313,15 @@ impl Leader {
     /// another follower still fetches. Returns none if the ISR would fall below `min_isr`; they
     /// then leave after `replica.lag.time.max.ms`. See
     /// `docs/internals/decisions/015-isolated-leaders.md`.
-    fn partitioned_followers(&self, min_isr: usize, peers: &Peers<'_>) -> Vec<BrokerId> {
-        let is_silent = |id: &BrokerId| peers.is_silent(*id, self.since_ms);
+    fn partitioned_followers(&self, min_isr: usize, peers: &PeerLiveness<'_>) -> Vec<BrokerId> {
+        let is_silent = |id: &BrokerId| peers.has_stopped_fetching(*id, self.since_ms);
         let is_member = |id: &BrokerId| self.isr.contains(id);
         let silent: Vec<BrokerId> =
-            self.active(peers).filter(is_member).filter(is_silent).collect();
+            self.active_followers(peers).filter(is_member).filter(is_silent).collect();
         let may_leave = !silent.is_empty()
             && !mutants::active(Mutant::WaitForCutOff)
             && self.isr.len() - silent.len() >= self.effective_min_isr(min_isr)
-            && self.active(peers).any(|id| peers.is_fetching(id));
+            && self.active_followers(peers).any(|id| peers.is_fetching(id));
         if may_leave { silent } else { Vec::new() }
     }
 
@@ -330,23 +330,29 @@ impl Leader {
     /// active followers and all of them have stopped fetching. Returns `None` if the leader is not
     /// isolated, or if the new ISR would be below `min_isr`. See
     /// `docs/internals/decisions/015-isolated-leaders.md`.
-    pub(crate) fn handover(&self, min_isr: usize, peers: &Peers<'_>) -> Option<BTreeSet<BrokerId>> {
-        let is_silent = |id: BrokerId| peers.is_silent(id, self.since_ms);
-        if self.active(peers).count() < SILENT_FOLLOWERS_MIN || !self.active(peers).all(is_silent) {
+    pub(crate) fn isolation_handover_isr(
+        &self,
+        min_isr: usize,
+        peers: &PeerLiveness<'_>,
+    ) -> Option<BTreeSet<BrokerId>> {
+        let is_silent = |id: BrokerId| peers.has_stopped_fetching(id, self.since_ms);
+        if self.active_followers(peers).count() < SILENT_FOLLOWERS_MIN
+            || !self.active_followers(peers).all(is_silent)
+        {
             return None;
         }
-        let mut others = self.resignation()?;
+        let mut others = self.resignation_isr()?;
         others.retain(|id| (peers.is_active)(*id, -1));
         (others.len() >= self.effective_min_isr(min_isr)).then_some(others)
     }
 
     /// The followers whose brokers are active in the metadata.
-    fn active(&self, peers: &Peers<'_>) -> impl Iterator<Item = BrokerId> {
+    fn active_followers(&self, peers: &PeerLiveness<'_>) -> impl Iterator<Item = BrokerId> {
         self.followers.keys().copied().filter(|id| (peers.is_active)(*id, -1))
     }
 
     /// Whether `broker` has caught up and can be proposed for the ISR now.
-    pub fn may_join(&self, broker: BrokerId, high_watermark: i64) -> bool {
+    pub fn may_join_isr(&self, broker: BrokerId, high_watermark: i64) -> bool {
         let has_caught_up =
             |it: &Follower| it.has_caught_up(high_watermark, self.epoch_start_offset);
         self.pending.is_none()
@@ -354,14 +360,13 @@ impl Leader {
             && self.followers.get(&broker).is_some_and(has_caught_up)
     }
 
-    /// Marks `isr` as proposed to the controller and pending.
-    pub fn propose(&mut self, isr: BTreeSet<BrokerId>) {
+    pub fn mark_isr_pending(&mut self, isr: BTreeSet<BrokerId>) {
         self.pending = Some(isr);
     }
 
     /// Clears a pending ISR change that the controller has rejected. Do not call this if the
     /// controller's response was lost, because the change may have been committed.
-    pub fn withdraw(&mut self) {
+    pub fn clear_pending_isr(&mut self) {
         self.pending = None;
     }
 

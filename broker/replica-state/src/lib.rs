@@ -25,11 +25,12 @@ mod waiting;
 
 pub use fetch_session::{Entry, FetchParams, ReadOutcome, Session};
 pub use fetch_session_cache::SessionCache;
-pub use leader::{Leader, Peers};
-pub use proofs::{Disposal, Proofs, UnassignedLog};
+pub use leader::{Leader, PeerLiveness};
+pub use proofs::{DeletionProofIndex, LogDisposition, UnassignedLog};
 pub use rejection::Rejection;
 pub use replica::{
-    Acknowledgement, Applied, Damage, IsrProposal, Proposed, Replica, Role, common_end,
+    FollowerProgress, IsrProposal, IsrProposalOutcome, Replica, Role, RoleChange,
+    UnreadableOutcome, common_end_offset,
 };
-pub use truncation::{FollowerLog, Halt, TruncationGuard};
-pub use waiting::{Effect, Moves};
+pub use truncation::{FollowerHalt, FollowerLog, TruncationGuard};
+pub use waiting::{Effect, WakeOn};

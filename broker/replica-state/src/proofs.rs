@@ -20,7 +20,7 @@ pub struct UnassignedLog {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Disposal {
+pub enum LogDisposition {
     TopicDeleted,
     Reassigned,
     /// Keep the log on disk without serving it (as a "stray").
@@ -31,7 +31,7 @@ pub enum Disposal {
 /// record of a topic deletion, reassignment or unclean election. The broker uses these records to
 /// decide whether a log may be deleted.
 #[derive(Debug, Default)]
-pub struct Proofs {
+pub struct DeletionProofIndex {
     deleted: BTreeSet<Uuid>,
     /// The leader epoch that began when a reassignment last removed the replica from this broker,
     /// keyed by topic id and partition.
@@ -40,7 +40,7 @@ pub struct Proofs {
     unclean: BTreeMap<(Uuid, i32), i32>,
 }
 
-impl Proofs {
+impl DeletionProofIndex {
     pub fn of(image: &ClusterImage, me: BrokerId) -> Self {
         let mut proofs = Self::default();
         image.deletion_proofs.values().for_each(|deletion_proof| proofs.add(deletion_proof, me));
@@ -49,7 +49,7 @@ impl Proofs {
 
     /// Whether this index should be rebuilt, because it has grown to over ten times the number of
     /// [`DeletionProof`]s that the cluster metadata retains.
-    pub fn is_full(&self) -> bool {
+    pub fn needs_rebuild(&self) -> bool {
         self.deleted.len() + self.reassigned.len() + self.unclean.len() > 10 * DELETION_PROOFS_MAX
     }
 
@@ -71,7 +71,7 @@ impl Proofs {
         *known = leader_epoch.max(*known);
     }
 
-    pub fn unclean_epoch(&self, topic_id: Uuid, partition: i32) -> Option<i32> {
+    pub fn last_unclean_election_epoch(&self, topic_id: Uuid, partition: i32) -> Option<i32> {
         self.unclean.get(&(topic_id, partition)).copied()
     }
 
@@ -80,9 +80,14 @@ impl Proofs {
             && image.topic_by_id(&topic_id).is_none()
     }
 
-    pub fn disposal(&self, image: &ClusterImage, me: BrokerId, log: &UnassignedLog) -> Disposal {
+    pub fn disposition(
+        &self,
+        image: &ClusterImage,
+        me: BrokerId,
+        log: &UnassignedLog,
+    ) -> LogDisposition {
         if self.is_deleted(image, log.topic_id) {
-            return Disposal::TopicDeleted;
+            return LogDisposition::TopicDeleted;
         }
         let key = (log.topic_id, log.partition);
         let topic = image.topic_by_id(&log.topic_id);
@@ -102,8 +107,8 @@ impl Proofs {
             partition.is_some_and(|it| it.leader.is_some() && !it.replicas.contains(&me));
         let is_proven = was_moved && !may_be_last_copy || mutants::active(Mutant::DeleteOnAbsence);
         match is_proven && is_served_elsewhere {
-            true => Disposal::Reassigned,
-            false => Disposal::Keep,
+            true => LogDisposition::Reassigned,
+            false => LogDisposition::Keep,
         }
     }
 }
@@ -126,26 +131,30 @@ mod tests {
         ])
     }
 
-    fn disposal(image: &ClusterImage, causes: &[DeletionCause], log: UnassignedLog) -> Disposal {
-        let mut proofs = Proofs::default();
+    fn disposition(
+        image: &ClusterImage,
+        causes: &[DeletionCause],
+        log: UnassignedLog,
+    ) -> LogDisposition {
+        let mut proofs = DeletionProofIndex::default();
         for cause in causes {
             proofs.add(&DeletionProof { sequence: 0, topic_id: ID, cause: *cause }, 1);
         }
-        proofs.disposal(image, 1, &log)
+        proofs.disposition(image, 1, &log)
     }
 
     #[test]
-    fn a_deletion_takes_a_tombstone_for_an_absent_topic_id() {
+    fn a_log_is_deleted_only_if_its_topic_id_is_absent_and_has_a_tombstone() {
         let (empty, deleted) = (ClusterImage::default(), [DeletionCause::TopicDeleted]);
-        assert_eq!(disposal(&empty, &deleted, LOG), Disposal::TopicDeleted);
-        assert_eq!(disposal(&empty, &[], LOG), Disposal::Keep);
-        assert_eq!(disposal(&image(Some(2)), &deleted, LOG), Disposal::Keep);
+        assert_eq!(disposition(&empty, &deleted, LOG), LogDisposition::TopicDeleted);
+        assert_eq!(disposition(&empty, &[], LOG), LogDisposition::Keep);
+        assert_eq!(disposition(&image(Some(2)), &deleted, LOG), LogDisposition::Keep);
         let other = UnassignedLog { topic_id: Uuid::from_u128(8), ..LOG };
-        assert_eq!(disposal(&empty, &deleted, other), Disposal::Keep);
+        assert_eq!(disposition(&empty, &deleted, other), LogDisposition::Keep);
     }
 
     #[test]
-    fn the_proofs_in_a_partition_count_like_the_global_ones() {
+    fn deletion_proofs_stored_in_a_partition_apply_like_global_ones() {
         let with = |broker, leader_epoch, unclean_epoch| {
             let removed = vec![RemovedReplica { broker, leader_epoch }];
             let states = ReplicaStates { removed, unclean_epoch, ..Default::default() }.into();
@@ -153,16 +162,21 @@ mod tests {
             image.apply(&Record::from(Partition { states, ..partition("orders", 0, &[2, 3]) }));
             image
         };
-        assert_eq!(disposal(&with(1, 5, Some(3)), &[], LOG), Disposal::Reassigned);
+        assert_eq!(disposition(&with(1, 5, Some(3)), &[], LOG), LogDisposition::Reassigned);
         for image in [with(4, 5, None), with(1, 3, None), with(1, 5, Some(4))] {
-            assert_eq!(disposal(&image, &[], LOG), Disposal::Keep, "{:?}", image.partitions);
+            assert_eq!(
+                disposition(&image, &[], LOG),
+                LogDisposition::Keep,
+                "{:?}",
+                image.partitions
+            );
         }
         let unclean = DeletionCause::UncleanElection { partition: 0, leader_epoch: 4 };
-        assert_eq!(disposal(&with(1, 5, None), &[unclean], LOG), Disposal::Keep);
+        assert_eq!(disposition(&with(1, 5, None), &[unclean], LOG), LogDisposition::Keep);
         let moved = DeletionCause::Reassigned { partition: 0, broker: 1, leader_epoch: 5 };
-        assert_eq!(disposal(&with(4, 5, Some(4)), &[moved], LOG), Disposal::Keep);
+        assert_eq!(disposition(&with(4, 5, Some(4)), &[moved], LOG), LogDisposition::Keep);
         let unreconciled = with(1, RemovedReplica::KEEP_RECORDS, None);
-        assert_eq!(disposal(&unreconciled, &[moved], LOG), Disposal::Keep);
+        assert_eq!(disposition(&unreconciled, &[moved], LOG), LogDisposition::Keep);
     }
 
     #[test]
@@ -171,12 +185,12 @@ mod tests {
             |broker, leader_epoch| DeletionCause::Reassigned { partition: 0, broker, leader_epoch };
         let unclean = |leader_epoch| DeletionCause::UncleanElection { partition: 0, leader_epoch };
         let led = image(Some(2));
-        assert_eq!(disposal(&led, &[unclean(3), moved(1, 5)], LOG), Disposal::Reassigned);
+        assert_eq!(disposition(&led, &[unclean(3), moved(1, 5)], LOG), LogDisposition::Reassigned);
         for causes in [&[][..], &[moved(4, 5)], &[moved(1, 3)], &[unclean(4), moved(1, 5)]] {
-            assert_eq!(disposal(&led, causes, LOG), Disposal::Keep, "{causes:?}");
+            assert_eq!(disposition(&led, causes, LOG), LogDisposition::Keep, "{causes:?}");
         }
-        assert_eq!(disposal(&image(None), &[moved(1, 5)], LOG), Disposal::Keep);
+        assert_eq!(disposition(&image(None), &[moved(1, 5)], LOG), LogDisposition::Keep);
         let held = UnassignedLog { is_held: true, ..LOG };
-        assert_eq!(disposal(&led, &[moved(1, 5)], held), Disposal::Keep);
+        assert_eq!(disposition(&led, &[moved(1, 5)], held), LogDisposition::Keep);
     }
 }

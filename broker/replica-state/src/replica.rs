@@ -7,8 +7,8 @@ use metadata::BrokerId;
 use mutants::Mutant;
 
 use crate::leader::IsrChange;
-use crate::waiting::{Producers, Readers};
-use crate::{Effect, Leader, Moves, Peers, Rejection};
+use crate::waiting::{DelayedProduces, SubscribedReaders};
+use crate::{Effect, Leader, PeerLiveness, Rejection, WakeOn};
 
 #[derive(Debug)]
 pub enum Role {
@@ -23,7 +23,7 @@ pub enum Role {
 
 /// The role change that results from applying new metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Applied {
+pub enum RoleChange {
     Leading,
     /// The replica has become a follower of `leader` in `leader_epoch`.
     Following {
@@ -36,7 +36,7 @@ pub enum Applied {
 
 /// The state that a follower reports in a Fetch request.
 #[derive(Clone, Copy, Debug)]
-pub struct Acknowledgement {
+pub struct FollowerProgress {
     pub broker: BrokerId,
     pub broker_epoch: i64,
     /// The follower has all records below this offset.
@@ -48,10 +48,9 @@ pub struct Acknowledgement {
     pub compacted_offset: i64,
 }
 
-/// The result of reporting an unreadable record with [`Replica::mark_unreadable`]: whether the
-/// corruption is newly found, and whether another replica can take over as leader.
+/// The result of [`Replica::mark_unreadable`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Damage {
+pub struct UnreadableOutcome {
     /// Whether the reported offset is lower than any unreadable offset known before.
     pub is_news: bool,
     /// Whether another replica can take over, so that a client's retry may get the record.
@@ -67,9 +66,8 @@ pub struct IsrProposal {
     pub isr: Vec<(BrokerId, i64)>,
 }
 
-/// The result of [`Replica::propose_isr`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Proposed {
+pub enum IsrProposalOutcome {
     Nothing,
     /// A follower has caught up but cannot join the ISR yet: the metadata does not show its broker
     /// as active with the broker epoch from its Fetch request. The caller should check again when
@@ -105,10 +103,10 @@ pub struct Replica<P, R> {
     /// The first offset that must be flushed to disk (`flush.messages`) before it is acknowledged.
     flush_limit: i64,
     /// Producers that wait for the high watermark.
-    producers: Producers<P>,
+    producers: DelayedProduces<P>,
     /// Produce requests with acks=1 that wait for their records to be flushed to disk.
-    unflushed: Producers<P>,
-    readers: Readers<R>,
+    unflushed: DelayedProduces<P>,
+    readers: SubscribedReaders<R>,
 }
 
 impl<P, R> Replica<P, R> {
@@ -126,9 +124,9 @@ impl<P, R> Replica<P, R> {
             hands_over: false,
             leader_only_ack_offset: 0,
             flush_limit: i64::MAX,
-            producers: Producers::default(),
-            unflushed: Producers::default(),
-            readers: Readers::default(),
+            producers: DelayedProduces::default(),
+            unflushed: DelayedProduces::default(),
+            readers: SubscribedReaders::default(),
         }
     }
 
@@ -168,7 +166,7 @@ impl<P, R> Replica<P, R> {
     }
 
     /// Checks that this replica is a follower in `leader_epoch`, the epoch of a fetch.
-    pub fn follows(&self, leader_epoch: i32) -> Result<(), Rejection> {
+    pub fn check_follower(&self, leader_epoch: i32) -> Result<(), Rejection> {
         match self.role {
             Role::Follower { leader_epoch: current, .. } => check_epoch(leader_epoch, current),
             _ => Err(Rejection::NotLeader),
@@ -183,32 +181,32 @@ impl<P, R> Replica<P, R> {
         log_end_offset: i64,
         now_ms: i64,
         mut effects: impl FnMut(Effect<'_, P, R>),
-    ) -> Applied {
+    ) -> RoleChange {
         if partition.leader_epoch < self.leader_epoch() {
-            return Applied::Unchanged;
+            return RoleChange::Unchanged;
         }
         let was_in_isr = std::mem::replace(&mut self.is_in_isr, partition.isr.contains(&me));
         if was_in_isr && !self.is_in_isr && matches!(self.role, Role::Follower { .. }) {
             self.readers.wake_all(&mut effects);
         }
         match partition.leader == Some(me) {
-            true => self.lead(partition, me, log_end_offset, now_ms, effects),
-            false => self.follow(partition, effects),
+            true => self.become_leader(partition, me, log_end_offset, now_ms, effects),
+            false => self.become_follower(partition, effects),
         }
     }
 
-    fn lead(
+    fn become_leader(
         &mut self,
         partition: &metadata::Partition,
         me: BrokerId,
         log_end_offset: i64,
         now_ms: i64,
         mut effects: impl FnMut(Effect<'_, P, R>),
-    ) -> Applied {
+    ) -> RoleChange {
         match &mut self.role {
             Role::Leader(leader) if leader.leader_epoch == partition.leader_epoch => {
                 if partition.partition_epoch <= leader.partition_epoch {
-                    return Applied::Unchanged;
+                    return RoleChange::Unchanged;
                 }
                 leader.update(partition, now_ms);
             }
@@ -223,31 +221,31 @@ impl<P, R> Replica<P, R> {
         }
         self.advance_high_watermark(log_end_offset, &mut effects);
         self.readers.wake_all(effects);
-        Applied::Leading
+        RoleChange::Leading
     }
 
-    fn follow(
+    fn become_follower(
         &mut self,
         partition: &metadata::Partition,
         mut effects: impl FnMut(Effect<'_, P, R>),
-    ) -> Applied {
+    ) -> RoleChange {
         let (leader, leader_epoch) = (partition.leader, partition.leader_epoch);
         if let Role::Follower { leader: known, leader_epoch: epoch } = self.role
             && (known, epoch) == (leader, leader_epoch)
         {
-            return Applied::Unchanged;
+            return RoleChange::Unchanged;
         }
         self.role = Role::Follower { leader, leader_epoch };
         (self.leader_high_watermark, self.removal_bound) = (0, 0);
         self.hands_over = false;
         self.fail_producers(&mut effects);
         self.readers.wake_all(effects);
-        Applied::Following { leader, leader_epoch }
+        RoleChange::Following { leader, leader_epoch }
     }
 
     /// Stops a replica that is closed or deleted: fails its delayed produce requests and wakes its
     /// delayed reads.
-    pub fn end(&mut self, mut effects: impl FnMut(Effect<'_, P, R>)) {
+    pub fn stop(&mut self, mut effects: impl FnMut(Effect<'_, P, R>)) {
         self.role = Role::Unassigned;
         self.fail_producers(&mut effects);
         self.readers.wake_all(effects);
@@ -260,7 +258,7 @@ impl<P, R> Replica<P, R> {
     }
 
     /// Checks that this replica may append as the leader, and returns the leader epoch.
-    pub fn may_append(&self, acks_all: bool) -> Result<i32, Rejection> {
+    pub fn check_leader_append(&self, acks_all: bool) -> Result<i32, Rejection> {
         let Role::Leader(leader) = &self.role else { return Err(Rejection::NotLeader) };
         // Reject appends while resigning, because the next leader would lack those records.
         if leader.is_resigning() {
@@ -273,7 +271,12 @@ impl<P, R> Replica<P, R> {
     }
 
     /// Delays a producer until the whole ISR has the records below `offset`.
-    pub fn wait(&mut self, offset: i64, producer: P, mut effects: impl FnMut(Effect<'_, P, R>)) {
+    pub fn wait_for_replication(
+        &mut self,
+        offset: i64,
+        producer: P,
+        mut effects: impl FnMut(Effect<'_, P, R>),
+    ) {
         match self.high_watermark >= offset {
             true => effects(Effect::Settled(producer, Ok(()))),
             false => self.producers.wait(offset, producer),
@@ -296,7 +299,7 @@ impl<P, R> Replica<P, R> {
     }
 
     /// Sets the offset from which records must be flushed to disk before they are acknowledged
-    /// (`flush.messages`); `None` if no flush is due. Call it before [`Replica::appended`].
+    /// (`flush.messages`); `None` if no flush is due. Call it before [`Replica::on_append`].
     pub fn set_flush_limit(
         &mut self,
         limit: Option<i64>,
@@ -306,7 +309,7 @@ impl<P, R> Replica<P, R> {
         let limit = limit.filter(|_| !mutants::active(Mutant::AcknowledgeBeforeFlush));
         let before = std::mem::replace(&mut self.flush_limit, limit.unwrap_or(i64::MAX));
         if self.flush_limit > before {
-            while let Some(producer) = self.unflushed.pop_reached(self.flush_limit) {
+            while let Some(producer) = self.unflushed.pop_completed(self.flush_limit) {
                 effects(Effect::Settled(producer, Ok(())));
             }
             self.advance_high_watermark(log_end_offset, &mut effects);
@@ -315,14 +318,14 @@ impl<P, R> Replica<P, R> {
 
     /// Handles an append to the leader's log: wakes delayed follower fetches, and may advance the
     /// high watermark.
-    pub fn appended(&mut self, log_end_offset: i64, mut effects: impl FnMut(Effect<'_, P, R>)) {
-        self.readers.moved(Moves::LogEnd, &mut effects);
+    pub fn on_append(&mut self, log_end_offset: i64, mut effects: impl FnMut(Effect<'_, P, R>)) {
+        self.readers.notify_offset_change(WakeOn::LogEnd, &mut effects);
         self.advance_high_watermark(log_end_offset, &mut effects);
     }
 
     /// Handles an advance of the log start offset: forgets any corruption below that offset, and
     /// wakes the delayed requests that watch the log.
-    pub fn log_start_moved(
+    pub fn on_log_start_advanced(
         &mut self,
         log_start_offset: i64,
         effects: impl FnMut(Effect<'_, P, R>),
@@ -331,32 +334,32 @@ impl<P, R> Replica<P, R> {
         self.readers.wake_all(effects);
     }
 
-    /// Records a follower's fetch. Returns whether the follower may now join the ISR.
-    pub fn acknowledge(
+    /// Returns whether the follower may now join the ISR.
+    pub fn record_follower_fetch(
         &mut self,
-        fetch: &Acknowledgement,
+        fetch: &FollowerProgress,
         log_end_offset: i64,
         now_ms: i64,
         mut effects: impl FnMut(Effect<'_, P, R>),
     ) -> bool {
         let Role::Leader(leader) = &mut self.role else { return false };
-        let Acknowledgement { broker, broker_epoch, fetch_offset, log_start_offset, .. } = *fetch;
-        if !leader.fetched(broker, broker_epoch, fetch_offset, log_end_offset, now_ms) {
+        let FollowerProgress { broker, broker_epoch, fetch_offset, log_start_offset, .. } = *fetch;
+        if !leader.record_fetch(broker, broker_epoch, fetch_offset, log_end_offset, now_ms) {
             return false;
         }
         leader.set_compacted_offset(broker, fetch.compacted_offset);
         if leader.update_log_start(broker, log_start_offset, fetch.leader_log_start_offset) {
-            self.readers.moved(Moves::LogStart, &mut effects);
+            self.readers.notify_offset_change(WakeOn::LogStart, &mut effects);
         }
         self.advance_high_watermark(log_end_offset, &mut effects);
         match &self.role {
-            Role::Leader(leader) => leader.may_join(broker, self.high_watermark),
+            Role::Leader(leader) => leader.may_join_isr(broker, self.high_watermark),
             _ => false,
         }
     }
 
     /// Sets the topic's `min.insync.replicas`, which may let the high watermark advance.
-    pub fn configure(
+    pub fn set_min_isr(
         &mut self,
         min_isr: usize,
         log_end_offset: i64,
@@ -383,10 +386,10 @@ impl<P, R> Replica<P, R> {
             true => Ok(()),
             false => Err(Rejection::NotEnoughReplicasAfterAppend),
         };
-        while let Some(producer) = self.producers.pop_reached(next) {
+        while let Some(producer) = self.producers.pop_completed(next) {
             effects(Effect::Settled(producer, outcome));
         }
-        self.readers.moved(Moves::HighWatermark, effects);
+        self.readers.notify_offset_change(WakeOn::HighWatermark, effects);
     }
 
     /// Advances a follower's high watermark after it has appended the records of a Fetch response.
@@ -401,7 +404,7 @@ impl<P, R> Replica<P, R> {
         if next > self.high_watermark {
             self.high_watermark = next;
             if !mutants::active(Mutant::ForgetFollowerWakeUp) {
-                self.readers.moved(Moves::HighWatermark, effects);
+                self.readers.notify_offset_change(WakeOn::HighWatermark, effects);
             }
         }
     }
@@ -414,18 +417,18 @@ impl<P, R> Replica<P, R> {
 
     /// Selects the preferred read replica (KIP-392) among `candidates`: the most caught-up ISR
     /// member that has `offset`. `consumer` identifies the consumer's connection.
-    pub fn read_replica(
+    pub fn preferred_read_replica(
         &mut self,
         consumer: u64,
         offset: i64,
         candidates: &[BrokerId],
     ) -> Option<BrokerId> {
         let Role::Leader(leader) = &mut self.role else { return None };
-        leader.read_replica(consumer, offset, candidates)
+        leader.preferred_read_replica(consumer, offset, candidates)
     }
 
     /// The offset up to which all other assigned replicas are known to have compacted their logs.
-    pub fn removal_bound(&self) -> i64 {
+    pub fn tombstone_removal_bound(&self) -> i64 {
         match &self.role {
             Role::Leader(leader) => leader.followers_compacted_offset(None),
             Role::Follower { .. } => self.removal_bound,
@@ -434,26 +437,26 @@ impl<P, R> Replica<P, R> {
     }
 
     /// Stores how far the other replicas have compacted their logs, as reported by the leader.
-    pub fn set_removal_bound(&mut self, offset: i64) {
+    pub fn set_tombstone_removal_bound(&mut self, offset: i64) {
         self.removal_bound = offset;
     }
 
     /// Handles a log truncation: caps the high watermark at `log_end_offset`, and forgets any
     /// corruption in the removed records.
-    pub fn truncated(&mut self, log_end_offset: i64) {
+    pub fn on_truncation(&mut self, log_end_offset: i64) {
         self.high_watermark = self.high_watermark.min(log_end_offset);
         self.damage = self.damage.filter(|offset| *offset < log_end_offset);
     }
 
     /// Resets the high watermark and forgets any corruption, after the log was emptied and
     /// restarted at `offset`.
-    pub fn restarted_at(&mut self, offset: i64) {
+    pub fn on_log_reset(&mut self, offset: i64) {
         self.high_watermark = offset;
         self.damage = None;
     }
 
     /// Records that the leader cannot read the record at `offset`.
-    pub fn mark_unreadable(&mut self, offset: i64) -> Result<Damage, Rejection> {
+    pub fn mark_unreadable(&mut self, offset: i64) -> Result<UnreadableOutcome, Rejection> {
         // Ignore the failed read on a replica that has become a follower: it may have truncated its
         // log since the read was planned.
         let Role::Leader(leader) = &self.role else { return Err(Rejection::NotLeader) };
@@ -461,11 +464,11 @@ impl<P, R> Replica<P, R> {
         if is_news {
             self.damage = Some(offset);
         }
-        Ok(Damage { is_news, has_successor: leader.has_successor() })
+        Ok(UnreadableOutcome { is_news, has_successor: leader.has_successor() })
     }
 
     /// Sets whether this leader should resign as soon as another replica is in sync.
-    pub fn set_hands_over(&mut self, hands_over: bool) {
+    pub fn set_should_resign(&mut self, hands_over: bool) {
         self.hands_over = hands_over && matches!(self.role, Role::Leader(_));
     }
 
@@ -488,22 +491,26 @@ impl<P, R> Replica<P, R> {
 
     /// Returns the ISR change to propose now, and marks it as pending. No other change is proposed
     /// until newer metadata or [`Replica::withdraw_isr`] clears it.
-    pub fn propose_isr(&mut self, log_end_offset: i64, peers: &Peers<'_>) -> Proposed {
-        let Role::Leader(leader) = &mut self.role else { return Proposed::Nothing };
+    pub fn propose_isr(
+        &mut self,
+        log_end_offset: i64,
+        peers: &PeerLiveness<'_>,
+    ) -> IsrProposalOutcome {
+        let Role::Leader(leader) = &mut self.role else { return IsrProposalOutcome::Nothing };
         let resignation = match self.damage {
-            Some(_) => leader.resignation(),
-            None if self.hands_over => leader.resignation(),
+            Some(_) => leader.resignation_isr(),
+            None if self.hands_over => leader.resignation_isr(),
             // Keep the leadership while acks=1 records are unreplicated, or they would be lost.
             None if self.leader_only_ack_offset > self.high_watermark => None,
-            None => leader.handover(self.min_isr, peers),
+            None => leader.isolation_handover_isr(self.min_isr, peers),
         };
         let change = match resignation {
             Some(isr) => IsrChange::Propose(isr),
             None => leader.isr_change(self.high_watermark, log_end_offset, self.min_isr, peers),
         };
         let isr = match change {
-            IsrChange::Nothing => return Proposed::Nothing,
-            IsrChange::Waits => return Proposed::Waits,
+            IsrChange::Nothing => return IsrProposalOutcome::Nothing,
+            IsrChange::Waits => return IsrProposalOutcome::Waits,
             IsrChange::Propose(isr) => isr,
         };
         let proposal = IsrProposal {
@@ -511,8 +518,8 @@ impl<P, R> Replica<P, R> {
             partition_epoch: leader.partition_epoch,
             isr: isr.iter().map(|id| (*id, leader.broker_epoch(*id))).collect(),
         };
-        leader.propose(isr);
-        Proposed::Change(proposal)
+        leader.mark_isr_pending(isr);
+        IsrProposalOutcome::Change(proposal)
     }
 
     /// Whether a member of the ISR lacks records, so that the ISR may shrink when its lag time
@@ -533,14 +540,14 @@ impl<P, R> Replica<P, R> {
             && leader.leader_epoch == proposal.leader_epoch
             && leader.partition_epoch == proposal.partition_epoch
         {
-            leader.withdraw();
+            leader.clear_pending_isr();
             self.advance_high_watermark(log_end_offset, &mut effects);
         }
     }
 
     /// Subscribes `reader` to offset changes, and returns the key of the subscription. `index` is
     /// the reader's own number for this partition.
-    pub fn subscribe(&mut self, reader: R, index: u32, moves: Moves) -> usize {
+    pub fn subscribe(&mut self, reader: R, index: u32, moves: WakeOn) -> usize {
         self.readers.subscribe(reader, index, moves)
     }
 
@@ -571,7 +578,12 @@ fn check_epoch(named: i32, current: i32) -> Result<(), Rejection> {
 /// `end_offset` are the diverging epoch and its end offset, as reported by the leader.
 ///
 /// `local` is the follower's largest epoch that is not above `epoch`, and its end offset.
-pub fn common_end(epoch: i32, end_offset: i64, local: (i32, i64), log_start_offset: i64) -> i64 {
+pub fn common_end_offset(
+    epoch: i32,
+    end_offset: i64,
+    local: (i32, i64),
+    log_start_offset: i64,
+) -> i64 {
     let common = match local {
         (_, local_end) if local_end < 0 => log_start_offset,
         (local_epoch, local_end) if local_epoch == epoch => local_end.min(end_offset),

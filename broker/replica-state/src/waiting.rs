@@ -20,22 +20,22 @@ pub enum Effect<'a, P, R> {
 
 /// Delayed produce requests, ordered by the offset that they wait for.
 #[derive(Debug)]
-pub(crate) struct Producers<P>(VecDeque<(i64, P)>);
+pub(crate) struct DelayedProduces<P>(VecDeque<(i64, P)>);
 
-impl<P> Default for Producers<P> {
+impl<P> Default for DelayedProduces<P> {
     fn default() -> Self {
         Self(VecDeque::new())
     }
 }
 
-impl<P> Producers<P> {
+impl<P> DelayedProduces<P> {
     pub(crate) fn wait(&mut self, offset: i64, producer: P) {
         let at = self.0.partition_point(|(waiting, _)| *waiting <= offset);
         self.0.insert(at, (offset, producer));
     }
 
     /// Removes the next producer whose records are all below `limit`.
-    pub(crate) fn pop_reached(&mut self, limit: i64) -> Option<P> {
+    pub(crate) fn pop_completed(&mut self, limit: i64) -> Option<P> {
         self.0.pop_front_if(|(offset, _)| *offset <= limit).map(|(_, producer)| producer)
     }
 
@@ -46,7 +46,7 @@ impl<P> Producers<P> {
 
 /// Which of a partition's offsets must change to wake a delayed request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Moves {
+pub enum WakeOn {
     /// Wake when the log end offset advances. Used by follower fetches.
     LogEnd,
     /// Wake when the log end offset or the high watermark advances. Used by followers that serve
@@ -62,7 +62,7 @@ pub enum Moves {
 struct Subscription<R> {
     reader: R,
     index: u32,
-    moves: Moves,
+    moves: WakeOn,
     /// Whether the reader was notified of a change since its last read. This prevents the partition
     /// from being added twice to the reader's list of changed partitions.
     notified: bool,
@@ -72,18 +72,18 @@ struct Subscription<R> {
 
 /// The readers that are subscribed to one partition.
 #[derive(Debug)]
-pub(crate) struct Readers<R> {
+pub(crate) struct SubscribedReaders<R> {
     slots: Vec<Option<Subscription<R>>>,
 }
 
-impl<R> Default for Readers<R> {
+impl<R> Default for SubscribedReaders<R> {
     fn default() -> Self {
         Self { slots: Vec::new() }
     }
 }
 
-impl<R> Readers<R> {
-    pub(crate) fn subscribe(&mut self, reader: R, index: u32, moves: Moves) -> usize {
+impl<R> SubscribedReaders<R> {
+    pub(crate) fn subscribe(&mut self, reader: R, index: u32, moves: WakeOn) -> usize {
         let subscription =
             Some(Subscription { reader, index, moves, notified: false, woken: false });
         match self.slots.iter().position(Option::is_none) {
@@ -120,10 +120,14 @@ impl<R> Readers<R> {
     /// Notifies all subscribed readers that an offset has changed, but wakes only the readers that
     /// wait for that kind of offset. Readers that are not woken, such as followers after a high
     /// watermark change, see the change at their next read.
-    pub(crate) fn moved<P>(&mut self, moves: Moves, effects: impl FnMut(Effect<'_, P, R>)) {
-        let is_either = matches!(moves, Moves::LogEnd | Moves::HighWatermark);
+    pub(crate) fn notify_offset_change<P>(
+        &mut self,
+        moves: WakeOn,
+        effects: impl FnMut(Effect<'_, P, R>),
+    ) {
+        let is_either = matches!(moves, WakeOn::LogEnd | WakeOn::HighWatermark);
         self.notify(
-            |it| it.moves == moves || is_either && it.moves == Moves::LogEndOrHighWatermark,
+            |it| it.moves == moves || is_either && it.moves == WakeOn::LogEndOrHighWatermark,
             effects,
         );
     }

@@ -31,8 +31,8 @@ use std::path::Path;
 use goldenscript::{ArgumentConsumer, Context};
 use metadata::{BrokerId, Partition, TopicPartition};
 use replica_state::{
-    Acknowledgement, Applied, Effect, FetchParams, IsrProposal, Peers, Proposed, ReadOutcome,
-    Replica, Role, Session,
+    Effect, FetchParams, FollowerProgress, IsrProposal, IsrProposalOutcome, PeerLiveness,
+    ReadOutcome, Replica, Role, RoleChange, Session,
 };
 use test_each_file::test_each_path;
 
@@ -129,7 +129,9 @@ impl ScriptRunner {
             it.replica.apply(&it.partition, ME, it.log_end_offset, it.now_ms, effects)
         });
         let cut = match applied {
-            Applied::Following { .. } => self.replica.take_truncation_offset(&self.partition, ME),
+            RoleChange::Following { .. } => {
+                self.replica.take_truncation_offset(&self.partition, ME)
+            }
             _ => None,
         };
         let cut = cut.map(|offset| format!("the log is cut at {offset}\n")).unwrap_or_default();
@@ -137,7 +139,7 @@ impl ScriptRunner {
     }
 
     fn append(&mut self, count: i64, acks_all: bool) -> String {
-        if let Err(rejection) = self.replica.may_append(acks_all) {
+        if let Err(rejection) = self.replica.check_leader_append(acks_all) {
             return format!("refused: {rejection}\n");
         }
         self.log_end_offset += count;
@@ -146,10 +148,10 @@ impl ScriptRunner {
         let (_, trace) = self.with_effects(|it, effects| {
             let end = it.log_end_offset;
             match acks_all {
-                true => it.replica.wait(end, producer, &mut *effects),
+                true => it.replica.wait_for_replication(end, producer, &mut *effects),
                 false => it.replica.wait_for_flush(end, producer, &mut *effects),
             }
-            it.replica.appended(end, effects);
+            it.replica.on_append(end, effects);
         });
         let at_once = trace.strip_prefix(&format!("producer {producer}: acknowledged\n"));
         let (word, trace) = match at_once.filter(|_| !acks_all) {
@@ -161,7 +163,7 @@ impl ScriptRunner {
 
     fn fetch(&mut self, broker: BrokerId, fetch_offset: i64, broker_epoch: i64) -> String {
         self.contacts.insert(broker, self.now_ms);
-        let fetch = Acknowledgement {
+        let fetch = FollowerProgress {
             broker,
             broker_epoch,
             fetch_offset,
@@ -170,7 +172,7 @@ impl ScriptRunner {
             compacted_offset: 0,
         };
         let (may_join, trace) = self.with_effects(|it, effects| {
-            it.replica.acknowledge(&fetch, it.log_end_offset, it.now_ms, effects)
+            it.replica.record_follower_fetch(&fetch, it.log_end_offset, it.now_ms, effects)
         });
         trace + if may_join { "fit to join the ISR\n" } else { "" }
     }
@@ -178,7 +180,7 @@ impl ScriptRunner {
     fn propose(&mut self) -> String {
         let is_active = |id: BrokerId, _: i64| !self.inactive.contains(&id);
         let silent_since_ms = |id: BrokerId| self.contacts.get(&id).copied().unwrap_or_default();
-        let peers = Peers {
+        let peers = PeerLiveness {
             stores_proofs: true,
             now_ms: self.now_ms,
             lag_max_ms: LAG_MAX_MS,
@@ -188,9 +190,9 @@ impl ScriptRunner {
             silent_since_ms: &silent_since_ms,
         };
         match self.replica.propose_isr(self.log_end_offset, &peers) {
-            Proposed::Nothing => "nothing\n".into(),
-            Proposed::Waits => "a follower waits until it is active\n".into(),
-            Proposed::Change(proposal) => {
+            IsrProposalOutcome::Nothing => "nothing\n".into(),
+            IsrProposalOutcome::Waits => "a follower waits until it is active\n".into(),
+            IsrProposalOutcome::Change(proposal) => {
                 let isr: Vec<BrokerId> = proposal.isr.iter().map(|(id, _)| *id).collect();
                 self.proposal = Some(proposal);
                 format!("proposes {isr:?}\n")
@@ -198,7 +200,7 @@ impl ScriptRunner {
         }
     }
 
-    fn settle(&mut self, committed: bool) -> Result<String, Failure> {
+    fn resolve_proposal(&mut self, committed: bool) -> Result<String, Failure> {
         let proposal = self.proposal.take().ok_or("nothing is proposed")?;
         if !committed {
             let (_, trace) = self.with_effects(|it, effects| {
@@ -215,7 +217,7 @@ impl ScriptRunner {
         Ok(self.apply())
     }
 
-    fn end(&self) -> String {
+    fn latest_offset(&self) -> String {
         let high_watermark = self.replica.high_watermark();
         match self.replica.role() {
             Role::Leader(leader) if leader.has_current_high_watermark(high_watermark) => {
@@ -242,10 +244,10 @@ impl ScriptRunner {
                 last_fetched_epoch: -1,
                 log_start_offset: 0,
             };
-            self.reader.want(key, wanted, |_| ());
+            self.reader.add_or_update(key, wanted, |_| ());
         }
         let (mut trace, mut bytes) = (String::new(), 0);
-        for index in self.reader.candidates(Vec::new()) {
+        for index in self.reader.partitions_to_read(Vec::new()) {
             let key = self.reader.entry(index).expect("candidates exist").key.clone();
             let batches = self.batches.entry(key.clone()).or_default();
             let mut count = 0;
@@ -255,35 +257,34 @@ impl ScriptRunner {
                 }
                 (count, bytes) = (count + 1, bytes + batch);
             }
-            let look = match (count, batches.is_empty()) {
+            let outcome = match (count, batches.is_empty()) {
                 (0, true) => ReadOutcome::Complete,
                 (0, false) => ReadOutcome::LeftOut,
                 _ => ReadOutcome::Served,
             };
-            if look != ReadOutcome::Complete {
-                writeln!(trace, "{key}: {look:?} {:?}", &batches.make_contiguous()[..count])
+            if outcome != ReadOutcome::Complete {
+                writeln!(trace, "{key}: {outcome:?} {:?}", &batches.make_contiguous()[..count])
                     .unwrap();
             }
             if count > 0 {
                 self.sent.insert(key, count);
             }
-            self.reader.record_outcome(index, look);
+            self.reader.record_outcome(index, outcome);
         }
         if trace.is_empty() { "nothing\n".into() } else { trace }
     }
 }
 
-/// Parses a comma-separated list of broker ids.
-fn ids(text: &str) -> Result<Vec<BrokerId>, Failure> {
+fn parse_broker_ids(text: &str) -> Result<Vec<BrokerId>, Failure> {
     let ids = text.split(',').filter(|it| !it.is_empty()).map(str::parse);
     Ok(ids.collect::<Result<_, _>>()?)
 }
 
-fn rest(arguments: &mut ArgumentConsumer<'_>) -> Vec<String> {
+fn remaining_arguments(arguments: &mut ArgumentConsumer<'_>) -> Vec<String> {
     std::iter::from_fn(|| arguments.next_pos().map(|it| it.to_string())).collect()
 }
 
-fn next(arguments: &mut ArgumentConsumer<'_>) -> Result<i64, Failure> {
+fn next_number(arguments: &mut ArgumentConsumer<'_>) -> Result<i64, Failure> {
     Ok(arguments.next_pos().ok_or("a number is missing")?.parse()?)
 }
 
@@ -299,66 +300,70 @@ impl goldenscript::Runner for ScriptRunner {
         let output = match command.name.as_str() {
             "lead" => {
                 self.partition.isr = vec![ME].into();
-                self.partition.isr.extend(ids(&options.remove("isr").unwrap_or("2,3".into()))?);
-                self.partition.elr = ids(&options.remove("elr").unwrap_or_default())?.into();
+                self.partition
+                    .isr
+                    .extend(parse_broker_ids(&options.remove("isr").unwrap_or("2,3".into()))?);
+                self.partition.elr =
+                    parse_broker_ids(&options.remove("elr").unwrap_or_default())?.into();
                 self.partition.leader = Some(ME);
                 self.partition.leader_epoch += 1;
                 self.partition.partition_epoch += 1;
                 let min = options.remove("min").map_or(Ok(2), |it| it.parse())?;
                 let (_, trace) = self.with_effects(|it, effects| {
-                    it.replica.configure(min, it.log_end_offset, effects);
+                    it.replica.set_min_isr(min, it.log_end_offset, effects);
                 });
                 trace + &self.apply()
             }
             "follow" => {
-                self.partition.leader = Some(next(&mut arguments)? as BrokerId);
+                self.partition.leader = Some(next_number(&mut arguments)? as BrokerId);
                 self.partition.leader_epoch += 1;
                 self.partition.partition_epoch += 1;
                 self.apply()
             }
             "append" => {
                 let acks_all = options.remove("acks").is_none();
-                self.append(next(&mut arguments)?, acks_all)
+                self.append(next_number(&mut arguments)?, acks_all)
             }
             "fetch" => {
                 let epoch = options.remove("epoch").map_or(Ok(1), |it| it.parse())?;
-                let broker = next(&mut arguments)? as BrokerId;
-                self.fetch(broker, next(&mut arguments)?, epoch)
+                let broker = next_number(&mut arguments)? as BrokerId;
+                self.fetch(broker, next_number(&mut arguments)?, epoch)
             }
             "advance" => {
-                self.now_ms += next(&mut arguments)?;
-                for id in ids(&options.remove("fetching").unwrap_or_default())? {
+                self.now_ms += next_number(&mut arguments)?;
+                for id in parse_broker_ids(&options.remove("fetching").unwrap_or_default())? {
                     self.contacts.insert(id, self.now_ms);
                 }
                 String::new()
             }
             "inactive" => {
-                let named = rest(&mut arguments);
+                let named = remaining_arguments(&mut arguments);
                 self.inactive = named.iter().map(|it| it.parse()).collect::<Result<_, _>>()?;
                 String::new()
             }
             "flush_limit" => {
-                let limit = rest(&mut arguments).first().map(|it| it.parse()).transpose()?;
+                let limit =
+                    remaining_arguments(&mut arguments).first().map(|it| it.parse()).transpose()?;
                 self.with_effects(|it, effects| {
                     it.replica.set_flush_limit(limit, it.log_end_offset, effects)
                 })
                 .1
             }
             "isr" => self.propose(),
-            "commit" => self.settle(true)?,
-            "refuse" => self.settle(false)?,
-            "end" => self.end(),
-            "ask" => match self.replica.leader(next(&mut arguments)? as i32) {
+            "commit" => self.resolve_proposal(true)?,
+            "refuse" => self.resolve_proposal(false)?,
+            "end" => self.latest_offset(),
+            "ask" => match self.replica.leader(next_number(&mut arguments)? as i32) {
                 Ok(leader) => format!("leads epoch {}\n", leader.leader_epoch),
                 Err(rejection) => format!("{rejection}\n"),
             },
-            "damage" => match self.replica.mark_unreadable(next(&mut arguments)?) {
+            "damage" => match self.replica.mark_unreadable(next_number(&mut arguments)?) {
                 Ok(damage) => format!("{damage:?}\n"),
                 Err(rejection) => format!("{rejection}\n"),
             },
             "delete" => {
-                let offset = next(&mut arguments)?;
-                self.with_effects(|it, effects| it.replica.log_start_moved(offset, effects)).1
+                let offset = next_number(&mut arguments)?;
+                self.with_effects(|it, effects| it.replica.on_log_start_advanced(offset, effects)).1
             }
             "may_be_replaced" => match self.replica.role() {
                 Role::Leader(leader) => format!("{}\n", leader.may_be_replaced()),
@@ -366,15 +371,15 @@ impl goldenscript::Runner for ScriptRunner {
             },
             "write" => {
                 let name = arguments.next_pos().ok_or("a name is missing")?.to_string();
-                let sizes = rest(&mut arguments);
+                let sizes = remaining_arguments(&mut arguments);
                 let sizes: Vec<usize> =
                     sizes.iter().map(|it| it.parse()).collect::<Result<_, _>>()?;
                 self.batches.entry(name).or_default().extend(sizes);
                 String::new()
             }
             "poll" => {
-                let bytes_max = next(&mut arguments)? as usize;
-                let named = rest(&mut arguments);
+                let bytes_max = next_number(&mut arguments)? as usize;
+                let named = remaining_arguments(&mut arguments);
                 self.poll(bytes_max, named)
             }
             other => return Err(format!("unknown command {other}").into()),

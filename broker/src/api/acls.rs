@@ -29,7 +29,7 @@ pub(super) async fn describe_acls(
 ) -> DescribeAclsResponse {
     let found =
         check_enabled(&context, "No Authorizer is configured on the broker").and_then(|()| {
-            let filter = filter(&DeleteAclsFilter {
+            let filter = parse_filter(&DeleteAclsFilter {
                 resource_type_filter: request.resource_type_filter,
                 resource_name_filter: request.resource_name_filter,
                 pattern_type_filter: request.pattern_type_filter,
@@ -41,8 +41,11 @@ pub(super) async fn describe_acls(
             Ok(context.broker.image().acls.find(&filter))
         });
     let (error_code, error_message) = error_fields(&found);
-    let resources =
-        found.unwrap_or_default().chunk_by(|a, b| a.pattern == b.pattern).map(described).collect();
+    let resources = found
+        .unwrap_or_default()
+        .chunk_by(|a, b| a.pattern == b.pattern)
+        .map(describe_resource)
+        .collect();
     DescribeAclsResponse { error_code, error_message, resources, ..Default::default() }
 }
 
@@ -51,8 +54,11 @@ pub(super) async fn create_acls(
     request: CreateAclsRequest,
 ) -> CreateAclsResponse {
     let enabled = check_enabled(&context, "No Authorizer is configured.");
-    let parsed: Vec<_> =
-        request.creations.iter().map(|it| enabled.clone().and_then(|()| binding(it))).collect();
+    let parsed: Vec<_> = request
+        .creations
+        .iter()
+        .map(|it| enabled.clone().and_then(|()| parse_binding(it)))
+        .collect();
     let created =
         submit(&context, Command::CreateAcls, parsed.iter().flatten().cloned().collect()).await;
     let results = parsed.into_iter().map(|acl| {
@@ -72,7 +78,7 @@ pub(super) async fn delete_acls(
         .into_iter()
         .map(|acls| {
             let (error_code, error_message) = error_fields(&acls);
-            let matching_acls = acls.iter().flatten().map(matching).collect();
+            let matching_acls = acls.iter().flatten().map(to_matching_acl).collect();
             DeleteAclsFilterResult { error_code, error_message, matching_acls }
         });
     DeleteAclsResponse { filter_results: results.collect(), ..Default::default() }
@@ -87,10 +93,10 @@ async fn delete(
     let image = current_image(context).await?;
     let (mut results, mut all) = (Vec::new(), Vec::new());
     for requested in filters {
-        let found = filter(requested).map(|it| image.acls.find(&it)).map_err(ApiError::from);
+        let found = parse_filter(requested).map(|it| image.acls.find(&it)).map_err(ApiError::from);
         all.extend(found.iter().flatten().cloned());
         if all.len() > CHANGES_MAX {
-            return Err(too_large());
+            return Err(too_large_error());
         }
         results.push(found);
         // Yield between filters, because each may scan all ACLs.
@@ -105,9 +111,9 @@ async fn submit(
     command: fn(Vec<AclBinding>) -> Command,
     acls: Vec<AclBinding>,
 ) -> Result<(), ApiError> {
-    let bytes: usize = acls.iter().flat_map(AclBinding::texts).map(str::len).sum();
+    let bytes: usize = acls.iter().flat_map(AclBinding::string_fields).map(str::len).sum();
     if acls.len() > CHANGES_MAX || bytes > COMMAND_BYTES_MAX {
-        return Err(too_large());
+        return Err(too_large_error());
     }
     let command = (!acls.is_empty()).then(|| command(acls));
     forward(context, command.as_slice(), DEFAULT_TIMEOUT)
@@ -116,7 +122,7 @@ async fn submit(
         .try_for_each(|it| it.map(drop))
 }
 
-fn too_large() -> ApiError {
+fn too_large_error() -> ApiError {
     ApiError::invalid_request(format!(
         "one request can change at most {CHANGES_MAX} ACLs of {COMMAND_BYTES_MAX} bytes in total; send several requests"
     ))
@@ -129,7 +135,7 @@ fn check_enabled(context: &Context, message: &str) -> Result<(), ApiError> {
     }
 }
 
-fn binding(creation: &AclCreation) -> Result<AclBinding, ApiError> {
+fn parse_binding(creation: &AclCreation) -> Result<AclBinding, ApiError> {
     let pattern = ResourcePattern::new(
         ResourceType::from_code(creation.resource_type)?,
         PatternType::from_code(creation.resource_pattern_type)?,
@@ -147,7 +153,7 @@ fn binding(creation: &AclCreation) -> Result<AclBinding, ApiError> {
     Ok(acl)
 }
 
-fn filter(filter: &DeleteAclsFilter) -> Result<AclFilter, AclError> {
+fn parse_filter(filter: &DeleteAclsFilter) -> Result<AclFilter, AclError> {
     let code = |code: i8| (code != AclFilter::ANY).then_some(code);
     let text = |text: &Option<Str>| text.as_deref().map(str::to_owned);
     Ok(AclFilter {
@@ -164,7 +170,7 @@ fn filter(filter: &DeleteAclsFilter) -> Result<AclFilter, AclError> {
 }
 
 /// Describes ACLs that all have the same resource pattern.
-fn described(acls: &[AclBinding]) -> DescribeAclsResource {
+fn describe_resource(acls: &[AclBinding]) -> DescribeAclsResource {
     let describe = |AclBinding { entry, .. }: &AclBinding| AclDescription {
         principal: entry.principal.as_str().into(),
         host: (&*entry.host).into(),
@@ -180,8 +186,8 @@ fn described(acls: &[AclBinding]) -> DescribeAclsResource {
     }
 }
 
-fn matching(acl: &AclBinding) -> DeleteAclsMatchingAcl {
-    let [resource_name, principal, host] = acl.texts().map(Str::from);
+fn to_matching_acl(acl: &AclBinding) -> DeleteAclsMatchingAcl {
+    let [resource_name, principal, host] = acl.string_fields().map(Str::from);
     DeleteAclsMatchingAcl {
         error_code: 0,
         error_message: None,

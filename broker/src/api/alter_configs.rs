@@ -12,7 +12,7 @@ use kafka::{ErrorCode, Str};
 use metadata::control::{AlterConfigs, ConfigOperation};
 use metadata::{BrokerId, Command, ConfigResource};
 
-use super::config_resource::{ResourceType, resource};
+use super::config_resource::{ResourceType, resolve_resource};
 use super::error::{ApiError, error_fields};
 use super::forward::forward;
 use super::{Context, loggers};
@@ -109,10 +109,12 @@ async fn alter(
         .iter()
         .map(|change| match duplicates.contains(&(change.kind, change.name.clone())) {
             true => Err(ApiError::invalid_request("Each resource must appear at most once.")),
-            false if change.kind == ResourceType::BrokerLogger.wire() && !options.replace => {
+            false if change.kind == ResourceType::BrokerLogger.to_wire() && !options.replace => {
                 alter_loggers(context, change, options).map(|()| None)
             }
-            false => command(change, options, me).and_then(|it| check_group(context, it)).map(Some),
+            false => {
+                build_command(change, options, me).and_then(|it| check_group(context, it)).map(Some)
+            }
         })
         .collect();
     for command in &mut commands {
@@ -157,7 +159,9 @@ fn check_group(context: &Context, command: AlterConfigs) -> Result<AlterConfigs,
 /// check the broker's ports and files.
 async fn check_network(context: &Context, change: &AlterConfigs) -> Result<(), ApiError> {
     let broker = context.broker.clone();
-    let Some(dynamic) = broker.network.preview(&broker.image(), change) else { return Ok(()) };
+    let Some(dynamic) = broker.network.preview_change(&broker.image(), change) else {
+        return Ok(());
+    };
     let stored = broker.network.dynamic(&broker.image());
     match crate::blocking::run(move || broker.network.validate(&stored, &dynamic)).await {
         Ok(checked) => checked.map_err(|error| ApiError::invalid_request(error.to_string())),
@@ -175,7 +179,11 @@ fn to_kafka_error(resource: &ConfigResource, error: ApiError) -> ApiError {
     }
 }
 
-fn command(change: &Change, options: AlterOptions, me: BrokerId) -> Result<AlterConfigs, ApiError> {
+fn build_command(
+    change: &Change,
+    options: AlterOptions,
+    me: BrokerId,
+) -> Result<AlterConfigs, ApiError> {
     check_keys(change)?;
     let resource = match ResourceType::parse(change.kind)? {
         ResourceType::Topic if change.name.is_empty() => {
@@ -187,14 +195,14 @@ fn command(change: &Change, options: AlterOptions, me: BrokerId) -> Result<Alter
         // Accept a request to cordon another broker (exclude it from replica placement), because
         // that broker may be down and unable to receive the request itself.
         ResourceType::Broker if !options.replace && is_cordon(change) => {
-            resource(change.kind, &change.name, change.name.parse().unwrap_or(me))?
+            resolve_resource(change.kind, &change.name, change.name.parse().unwrap_or(me))?
         }
-        _ => resource(change.kind, &change.name, me)?,
+        _ => resolve_resource(change.kind, &change.name, me)?,
     };
     Ok(AlterConfigs {
         resource,
         replace: options.replace,
-        operations: operations(change)?,
+        operations: parse_operations(change)?,
         validate_only: options.validate_only,
     })
 }
@@ -205,7 +213,7 @@ fn alter_loggers(
     options: AlterOptions,
 ) -> Result<(), ApiError> {
     check_keys(change)?;
-    loggers::alter(context, &change.name, &operations(change)?, options.validate_only)
+    loggers::alter(context, &change.name, &parse_operations(change)?, options.validate_only)
 }
 
 fn check_keys(change: &Change) -> Result<(), ApiError> {
@@ -226,7 +234,7 @@ fn check_keys(change: &Change) -> Result<(), ApiError> {
     Ok(())
 }
 
-fn operations(change: &Change) -> Result<Vec<(String, ConfigOperation)>, ApiError> {
+fn parse_operations(change: &Change) -> Result<Vec<(String, ConfigOperation)>, ApiError> {
     let operations = change.operations.iter().map(|(key, operation, value)| {
         let value = || value.as_deref().unwrap_or_default().to_owned();
         let operation = match *operation {
@@ -272,7 +280,7 @@ mod tests {
             ("c", APPEND, Some("x")),
             ("d", SUBTRACT, Some("y")),
         ];
-        let command = command(&change(&wanted), OPTIONS, 1).unwrap();
+        let command = build_command(&change(&wanted), OPTIONS, 1).unwrap();
         assert_eq!(command.resource, ConfigResource::Topic("a".into()));
         assert!(command.validate_only && !command.replace);
         let operations: Vec<ConfigOperation> =
@@ -289,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_cordon_is_accepted_for_another_broker() {
+    fn only_cordoning_is_accepted_for_another_broker() {
         for (operation, is_accepted) in [
             (("cordoned.log.dirs", SET, Some("*")), true),
             (("cordoned.log.dirs", DELETE, None), true),
@@ -297,9 +305,9 @@ mod tests {
             (("listeners", DELETE, None), false),
         ] {
             let other = Change { kind: 4, name: "2".into(), ..change(&[operation]) };
-            let resource = command(&other, OPTIONS, 1).ok().map(|it| it.resource);
+            let resource = build_command(&other, OPTIONS, 1).ok().map(|it| it.resource);
             assert_eq!(resource, is_accepted.then_some(ConfigResource::Broker(2)));
-            assert!(command(&other, AlterOptions { replace: true, ..OPTIONS }, 1).is_err());
+            assert!(build_command(&other, AlterOptions { replace: true, ..OPTIONS }, 1).is_err());
         }
     }
 
@@ -313,7 +321,7 @@ mod tests {
             (vec![("a", SET, None), ("b", APPEND, None)], "Null value not supported for : a, b"),
             (vec![("a", 9, Some("1"))], "Unknown operations type 9"),
         ] {
-            let error = command(&change(&operations), OPTIONS, 1).unwrap_err();
+            let error = build_command(&change(&operations), OPTIONS, 1).unwrap_err();
             assert_eq!((error.code, &*error.message), (ErrorCode::InvalidRequest, expected));
         }
     }

@@ -26,7 +26,7 @@ pub(super) async fn alter_partition_reassignments(
             let known = image.partition(&name, wanted.partition_index);
             let check = match (known, &wanted.replicas) {
                 (Some(partition), Some(replicas)) if !request.allow_replication_factor_change => {
-                    check_factor(partition, replicas)
+                    check_replication_factor(partition, replicas)
                 }
                 _ => Ok(()),
             };
@@ -84,7 +84,7 @@ pub(super) async fn alter_partition_reassignments(
 }
 
 /// KIP-860: rejects a reassignment that would change the replication factor.
-fn check_factor(partition: &Partition, wanted: &[BrokerId]) -> Result<(), ApiError> {
+fn check_replication_factor(partition: &Partition, wanted: &[BrokerId]) -> Result<(), ApiError> {
     let stays = |it: &&BrokerId| !partition.removing_replicas.contains(it);
     let current = partition.replicas.iter().filter(stays).count();
     if current == wanted.len() {

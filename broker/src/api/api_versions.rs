@@ -12,7 +12,7 @@ pub(super) async fn api_versions(
     request: ApiVersionsRequest,
 ) -> ApiVersionsResponse {
     let named = [&request.client_software_name, &request.client_software_version];
-    if context.version >= 3 && !named.into_iter().all(|it| is_valid(it)) {
+    if context.version >= 3 && !named.into_iter().all(|it| is_valid_software_field(it)) {
         let error_code = ErrorCode::InvalidRequest.code();
         return ApiVersionsResponse { error_code, ..Default::default() };
     }
@@ -47,7 +47,7 @@ pub(super) async fn api_versions(
 
 /// KIP-511: a client software name or version consists of letters, digits, dashes and dots, and
 /// starts and ends with a letter or digit.
-fn is_valid(text: &str) -> bool {
+fn is_valid_software_field(text: &str) -> bool {
     let inner = |it: char| it.is_ascii_alphanumeric() || it == '-' || it == '.';
     let outer = |it: Option<char>| it.is_some_and(|it| it.is_ascii_alphanumeric());
     text.chars().all(inner) && outer(text.chars().next()) && outer(text.chars().last())

@@ -11,7 +11,7 @@ use kafka::{DecodeError, DecodeReason, Decoder, Message};
 use super::{Caller, Context};
 use crate::broker::Broker;
 use crate::limits::ORDINARY_REQUEST_ELEMENTS;
-use crate::memory::Charge;
+use crate::memory::ResponseReservation;
 
 /// The array elements that a request may have per partition. The worst case is a reassignment,
 /// which names a topic, a partition and its replicas.
@@ -25,7 +25,7 @@ const WAITING_ELEMENTS: usize = 256;
 const REPETITIONS_MAX: usize = 16;
 
 /// The limits on the number of array elements in one request.
-pub(super) struct Budget {
+pub(super) struct ElementLimits {
     pub(super) elements_max: usize,
     /// A request with more array elements than this counts against the response memory limit.
     elements_free: usize,
@@ -42,7 +42,7 @@ pub(super) enum Rejection {
     Overloaded(usize),
 }
 
-impl Budget {
+impl ElementLimits {
     pub(super) fn new(broker: &Broker, caller: &Caller) -> Self {
         if caller.broker().is_some() {
             return Self { elements_max: usize::MAX, elements_free: usize::MAX };
@@ -59,7 +59,7 @@ impl Budget {
         &self,
         context: &Context,
         body: &mut Decoder,
-    ) -> Result<(R, Option<Charge>), Rejection> {
+    ) -> Result<(R, Option<ResponseReservation>), Rejection> {
         let request = R::decode(body, context.version).map_err(|error| match error.reason {
             DecodeReason::TooManyElements(_) => Rejection::TooLarge(error.reason),
             _ => Rejection::Malformed(error),
@@ -68,7 +68,7 @@ impl Budget {
         if elements <= self.elements_free {
             return Ok((request, None));
         }
-        let charge = context.broker.memory.try_charge(elements * BYTES_PER_ELEMENT);
+        let charge = context.broker.memory.try_reserve_response(elements * BYTES_PER_ELEMENT);
         Ok((request, Some(charge.ok_or(Rejection::Overloaded(elements))?)))
     }
 }
@@ -76,7 +76,7 @@ impl Budget {
 /// Whether this Fetch request may long-poll. Returns false if the request has far more array
 /// elements than its `partitions` need, because an unauthorized client could otherwise hold that
 /// memory for the whole wait.
-pub(super) fn may_wait(context: &Context, partitions: usize) -> bool {
+pub(super) fn may_long_poll(context: &Context, partitions: usize) -> bool {
     let existing = || partitions.min(context.broker.image().partitions.len());
     context.request_elements <= WAITING_ELEMENTS
         || context.caller.broker().is_some()
@@ -84,14 +84,14 @@ pub(super) fn may_wait(context: &Context, partitions: usize) -> bool {
 }
 
 /// Drops all but a few duplicate items, because each adds a whole description to the response.
-pub(super) fn limit_repetitions<T, K: Ord>(items: &mut Vec<T>, key: impl Fn(&T) -> K) {
-    let mut admit = repetition_filter();
+pub(super) fn limit_duplicates<T, K: Ord>(items: &mut Vec<T>, key: impl Fn(&T) -> K) {
+    let mut admit = duplicate_limiter();
     items.retain(|item| admit(key(item)));
 }
 
 /// Returns a predicate that accepts the first occurrence of each key, and at most
 /// [`REPETITIONS_MAX`] duplicates.
-pub(super) fn repetition_filter<K: Ord>() -> impl FnMut(K) -> bool {
+pub(super) fn duplicate_limiter<K: Ord>() -> impl FnMut(K) -> bool {
     let (mut seen, mut repetitions) = (BTreeSet::new(), 0);
     move |key| {
         let is_new = seen.insert(key);

@@ -114,9 +114,10 @@ impl Caller {
     }
 
     /// Shortens the throttle time if the quota that caused it was raised or removed.
-    pub fn review_throttle(&self, quotas: &Quotas) {
+    pub fn recompute_throttle(&self, quotas: &Quotas) {
         let user = self.principal().name();
-        self.throttle.review(|key, client_id| Some(resolve_quota(quotas, key, user, client_id)?.1));
+        self.throttle
+            .recompute(|key, client_id| Some(resolve_quota(quotas, key, user, client_id)?.1));
     }
 
     /// The end of the throttle time, during which no further requests are dispatched.

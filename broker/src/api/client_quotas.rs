@@ -31,7 +31,7 @@ pub(super) async fn describe(
     let image = context.broker.image();
     let entries = check_filter(&request.components).map(|()| {
         let found = image.quotas.iter().filter(|(entity, _)| matches(&request, entity));
-        found.map(|(entity, values)| entry(entity, values)).collect()
+        found.map(|(entity, values)| to_entry_data(entity, values)).collect()
     });
     let (error_code, error_message) = error_fields(&entries);
     DescribeClientQuotasResponse {
@@ -73,7 +73,7 @@ fn matches(filter: &DescribeClientQuotasRequest, entity: &QuotaEntity) -> bool {
     filter.components.iter().all(has) && (!filter.strict || parts.len() == filter.components.len())
 }
 
-fn entry(entity: &QuotaEntity, values: &QuotaValues) -> EntryData {
+fn to_entry_data(entity: &QuotaEntity, values: &QuotaValues) -> EntryData {
     let parts = entity.parts().into_iter();
     EntryData {
         entity: parts
@@ -94,13 +94,17 @@ pub(super) async fn alter(
     request: AlterClientQuotasRequest,
 ) -> AlterClientQuotasResponse {
     let mut counts: BTreeMap<QuotaEntity, usize> = BTreeMap::new();
-    request.entries.iter().flat_map(entity).for_each(|it| *counts.entry(it).or_default() += 1);
+    request
+        .entries
+        .iter()
+        .flat_map(parse_entity)
+        .for_each(|it| *counts.entry(it).or_default() += 1);
     let command = |alteration: &Alteration| {
-        let entity = entity(alteration)?;
+        let entity = parse_entity(alteration)?;
         if counts[&entity] > 1 {
             return Err(ApiError::invalid_request("the request names this entity more than once"));
         }
-        let changes = changes(&entity, alteration)?;
+        let changes = parse_changes(&entity, alteration)?;
         Ok(Command::AlterClientQuota(AlterClientQuota {
             entity,
             changes,
@@ -109,17 +113,18 @@ pub(super) async fn alter(
     };
     let commands = request.entries.iter().map(command).collect();
     let outcomes = forward_valid(&context, commands).await;
-    let entries = request.entries.iter().zip(outcomes).map(|(it, outcome)| result(it, outcome));
+    let entries =
+        request.entries.iter().zip(outcomes).map(|(it, outcome)| alteration_result(it, outcome));
     AlterClientQuotasResponse { entries: entries.collect(), ..Default::default() }
 }
 
-fn entity(alteration: &Alteration) -> Result<QuotaEntity, QuotaError> {
+fn parse_entity(alteration: &Alteration) -> Result<QuotaEntity, QuotaError> {
     QuotaEntity::from_parts(
         alteration.entity.iter().map(|it| (&*it.entity_type, it.entity_name.as_deref())),
     )
 }
 
-fn changes(
+fn parse_changes(
     entity: &QuotaEntity,
     alteration: &Alteration,
 ) -> Result<BTreeMap<QuotaKey, Option<Rate>>, ApiError> {
@@ -138,7 +143,10 @@ fn changes(
     Ok(changes)
 }
 
-pub(super) fn result(alteration: &Alteration, outcome: Result<(), ApiError>) -> ResponseEntryData {
+pub(super) fn alteration_result(
+    alteration: &Alteration,
+    outcome: Result<(), ApiError>,
+) -> ResponseEntryData {
     let (error_code, error_message) = error_fields(&outcome);
     let entity = alteration.entity.iter().map(|it| ResponseEntityData {
         entity_type: it.entity_type.clone(),

@@ -20,7 +20,7 @@ impl ResourceType {
     pub(super) const ALL: [Self; 5] =
         [Self::Topic, Self::Broker, Self::BrokerLogger, Self::ClientMetrics, Self::Group];
 
-    pub(super) fn wire(self) -> i8 {
+    pub(super) fn to_wire(self) -> i8 {
         match self {
             Self::Topic => 2,
             Self::Broker => 4,
@@ -31,7 +31,7 @@ impl ResourceType {
     }
 
     pub(super) fn parse(wire: i8) -> Result<Self, ApiError> {
-        let known = Self::ALL.into_iter().find(|it| it.wire() == wire);
+        let known = Self::ALL.into_iter().find(|it| it.to_wire() == wire);
         let unknown = || ApiError::invalid_request(format!("Unknown resource type {wire}"));
         known.ok_or_else(unknown)
     }
@@ -39,7 +39,11 @@ impl ResourceType {
 
 /// Resolves a resource type and name. A broker describes and alters only its own configuration and
 /// the cluster-wide default, because clients send these requests to the broker concerned.
-pub(super) fn resource(kind: i8, name: &Str, me: BrokerId) -> Result<ConfigResource, ApiError> {
+pub(super) fn resolve_resource(
+    kind: i8,
+    name: &Str,
+    me: BrokerId,
+) -> Result<ConfigResource, ApiError> {
     let named = |what: &str| match name.is_empty() {
         true => Err(ApiError::invalid_request(format!("{what} must not be empty"))),
         false => Ok(()),
@@ -81,7 +85,7 @@ mod tests {
 
     #[test]
     fn a_broker_accepts_only_its_own_id_and_the_default() {
-        let parse = |kind, name: &'static str| resource(kind, &Str::from_static(name), 7);
+        let parse = |kind, name: &'static str| resolve_resource(kind, &Str::from_static(name), 7);
         assert_eq!(parse(4, ""), Ok(ConfigResource::BrokerDefault));
         assert_eq!(parse(4, "7"), Ok(ConfigResource::Broker(7)));
         assert_eq!(parse(2, "a"), Ok(ConfigResource::Topic("a".into())));

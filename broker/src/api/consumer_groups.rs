@@ -38,14 +38,14 @@ pub(super) async fn heartbeat(
     }
     let host = format!("/{}", context.caller.address.ip());
     let client = wire::Client { id: &context.client_id, host: &host };
-    let search = authorized_search(context.clone());
+    let search = authorized_topic_search(context.clone());
     let heartbeat =
         wire::consumer_heartbeat(&request, context.version, client, Uuid::new_v4, search);
     let reply = groups.call(&request.group_id, Request::ConsumerHeartbeat(heartbeat)).await;
     wire::consumer_heartbeat_response(expect_reply!(reply, Reply::ConsumerHeartbeat))
 }
 
-fn authorized_search(context: Context) -> TopicSearch {
+fn authorized_topic_search(context: Context) -> TopicSearch {
     TopicSearch(Arc::new(move |pattern| {
         let image = context.broker.image();
         let matching = image.topics.keys().filter(|name| pattern.matches(name));

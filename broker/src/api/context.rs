@@ -32,7 +32,7 @@ pub(super) struct Context {
 impl Context {
     /// Resolves when a long poll or similar wait must end early: the client's SASL session has
     /// expired, or other requests need the memory that this request holds.
-    pub(super) async fn must_stop_waiting(&self) {
+    pub(super) async fn wait_interrupted(&self) {
         let memory = &self.broker.memory;
         let holds_memory =
             self.request_bytes > SHARED_FRAME_BYTES && self.caller.broker().is_none();
@@ -119,11 +119,11 @@ impl Context {
     }
 
     /// Like [`Self::authorize`], but logs nothing. For filtering lists.
-    pub(super) fn can(&self, image: &ClusterImage, action: Action<'_>) -> bool {
+    pub(super) fn is_allowed(&self, image: &ClusterImage, action: Action<'_>) -> bool {
         self.authorizer().is_none_or(|it| it.audit_only) || self.is_granted(image, action)
     }
 
     pub(super) fn can_describe_topic(&self, image: &ClusterImage, name: &str) -> bool {
-        self.can(image, Operation::Describe.on(ResourceType::Topic, name))
+        self.is_allowed(image, Operation::Describe.on(ResourceType::Topic, name))
     }
 }

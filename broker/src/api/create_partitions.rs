@@ -27,7 +27,7 @@ pub(super) async fn create_partitions(
         .filter(|it| !duplicates.contains(&it.name))
         .partition(|it| &*it.name == TRANSACTION_STATE_TOPIC);
     let commands: Vec<Command> =
-        wanted.iter().map(|it| command(it, request.validate_only)).collect();
+        wanted.iter().map(|it| build_command(it, request.validate_only)).collect();
     let outcomes = forward(&context, &commands, request_timeout(request.timeout_ms)).await;
     let duplicate = || Err(ApiError::invalid_request("Duplicate topic name."));
     let moves_ids = || {
@@ -37,14 +37,19 @@ pub(super) async fn create_partitions(
     };
     let results = duplicates
         .iter()
-        .map(|name| result(name, duplicate()))
-        .chain(fixed.iter().map(|it| result(&it.name, moves_ids())))
-        .chain(wanted.iter().zip(outcomes).map(|(it, outcome)| result(&it.name, outcome.map(drop))))
+        .map(|name| topic_result(name, duplicate()))
+        .chain(fixed.iter().map(|it| topic_result(&it.name, moves_ids())))
+        .chain(
+            wanted
+                .iter()
+                .zip(outcomes)
+                .map(|(it, outcome)| topic_result(&it.name, outcome.map(drop))),
+        )
         .collect();
     CreatePartitionsResponse { results, ..Default::default() }
 }
 
-fn command(wanted: &CreatePartitionsTopic, validate_only: bool) -> Command {
+fn build_command(wanted: &CreatePartitionsTopic, validate_only: bool) -> Command {
     let assignments = wanted.assignments.as_ref();
     Command::CreatePartitions {
         topic: Arc::from(&*wanted.name),
@@ -54,7 +59,7 @@ fn command(wanted: &CreatePartitionsTopic, validate_only: bool) -> Command {
     }
 }
 
-fn result(name: &Str, outcome: Result<(), ApiError>) -> CreatePartitionsTopicResult {
+fn topic_result(name: &Str, outcome: Result<(), ApiError>) -> CreatePartitionsTopicResult {
     let (error_code, error_message) = error_fields(&outcome);
     CreatePartitionsTopicResult { name: name.clone(), error_code, error_message }
 }

@@ -34,7 +34,7 @@ pub(super) async fn create_topics(
     let mut topics = Vec::with_capacity(request.topics.len());
     let mut submitted = Vec::new();
     for topic in request.topics.iter().filter(|it| !duplicates.contains(&it.name)) {
-        match command(topic, request.validate_only) {
+        match build_command(topic, request.validate_only) {
             Ok(command) => submitted.push(command),
             Err(error) => topics.push(error_result(&topic.name, &error)),
         }
@@ -51,10 +51,10 @@ pub(super) async fn create_topics(
     let settings = dynamic_settings(&context.broker.settings, &image, context.broker.options.id);
     for (command, outcome) in submitted.iter().zip(outcomes) {
         if let Ok(records) = &outcome {
-            warn_of_other_defaults(command, records, &settings);
+            warn_if_controller_defaults_differ(command, records, &settings);
         }
         topics.push(match outcome {
-            Ok(records) => created(command, &records, &settings, context.version),
+            Ok(records) => success_result(command, &records, &settings, context.version),
             Err(error) => error_result(&Str::from(&*command.name), &error),
         });
     }
@@ -63,7 +63,7 @@ pub(super) async fn create_topics(
     CreateTopicsResponse { topics, ..Default::default() }
 }
 
-fn command(topic: &CreatableTopic, validate_only: bool) -> Result<CreateTopic, ApiError> {
+fn build_command(topic: &CreatableTopic, validate_only: bool) -> Result<CreateTopic, ApiError> {
     if topic.name == CLUSTER_METADATA {
         return Err(ApiError::invalid_request(format!(
             "Creation of internal topic {CLUSTER_METADATA} is prohibited."
@@ -110,7 +110,7 @@ fn assignments(wanted: &[CreatableReplicaAssignment]) -> Result<Vec<Vec<BrokerId
     Ok(by_partition.into_values().collect())
 }
 
-fn created(
+fn success_result(
     command: &CreateTopic,
     records: &[Record],
     settings: &Settings,
@@ -126,7 +126,7 @@ fn created(
         };
     }
     let (num_partitions, replication_factor) =
-        actual_counts(records).unwrap_or_else(|| expected(command, settings));
+        actual_counts(records).unwrap_or_else(|| expected_counts(command, settings));
     let mut configs: Vec<CreatableTopicConfigs> = settings
         .describe_topic(&command.configs)
         .into_iter()
@@ -165,7 +165,11 @@ fn actual_counts(records: &[Record]) -> Option<(i32, i16)> {
 
 /// Warns if this broker's `num.partitions` or `default.replication.factor` had no effect on a new
 /// topic, because the controller is configured with a different value.
-fn warn_of_other_defaults(command: &CreateTopic, records: &[Record], settings: &Settings) {
+fn warn_if_controller_defaults_differ(
+    command: &CreateTopic,
+    records: &[Record],
+    settings: &Settings,
+) {
     let Some((partitions, factor)) =
         actual_counts(records).filter(|_| command.assignments.is_empty())
     else {
@@ -189,7 +193,7 @@ fn warn_of_other_defaults(command: &CreateTopic, records: &[Record], settings: &
 
 /// The expected partition count and replication factor for a `validate_only` request, which yields
 /// no metadata records to read them from.
-fn expected(command: &CreateTopic, settings: &Settings) -> (i32, i16) {
+fn expected_counts(command: &CreateTopic, settings: &Settings) -> (i32, i16) {
     if let Some(first) = command.assignments.first() {
         return (command.assignments.len() as i32, first.len() as i16);
     }
@@ -247,9 +251,9 @@ mod tests {
             replication_factor: -1,
             ..Default::default()
         };
-        let command = command(&topic, true).unwrap();
+        let command = build_command(&topic, true).unwrap();
         for version in CreateTopicsResponse::VERSIONS {
-            let topics = vec![created(&command, &[], &Settings::default(), version)];
+            let topics = vec![success_result(&command, &[], &Settings::default(), version)];
             let response = CreateTopicsResponse { topics, ..Default::default() };
             kafka::encode_response(1, &response, version).unwrap();
             let topic = &response.topics[0];
@@ -267,7 +271,7 @@ mod tests {
             name: "retention.ms".into(),
             value: None,
         });
-        let error = command(&topic, false).unwrap_err();
+        let error = build_command(&topic, false).unwrap_err();
         assert_eq!(error.code, ErrorCode::InvalidConfig);
         assert_eq!(error.message, "Null value not supported for topic configs: retention.ms");
     }

@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout_at};
 use super::Context;
 use super::error::ApiError;
 use super::forward::request_timeout;
-use crate::replica::{Moves, Partition, ReplicaError, Signal, is_internal};
+use crate::replica::{Partition, ReaderSignal, ReplicaError, WakeOn, is_internal};
 
 /// The special offset in a DeleteRecords request that stands for the high watermark.
 const HIGH_WATERMARK: i64 = -1;
@@ -30,7 +30,7 @@ pub(super) async fn delete_records(
 ) -> DeleteRecordsResponse {
     let deadline = Instant::now() + request_timeout(request.timeout_ms);
     let image = context.broker.image();
-    let signal = Arc::<Signal>::default();
+    let signal = Arc::<ReaderSignal>::default();
     let mut seen = BTreeSet::new();
     let mut waiting = Vec::new();
     let mut topics: Vec<DeleteRecordsTopicResult> = Vec::with_capacity(request.topics.len());
@@ -45,8 +45,8 @@ pub(super) async fn delete_records(
                 (None, _) => Err(ErrorCode::UnknownTopicOrPartition.into()),
             };
             let deleted = deleted.map(|(partition, required)| {
-                let key = partition.subscribe(signal.clone(), index as u32, Moves::LogStart);
-                Deletion { partition, required, key }
+                let key = partition.subscribe(signal.clone(), index as u32, WakeOn::LogStart);
+                PendingDeletion { partition, required, key }
             });
             partitions.push(DeleteRecordsPartitionResult {
                 partition_index: wanted.partition_index,
@@ -60,7 +60,7 @@ pub(super) async fn delete_records(
     let mut results: Vec<&mut DeleteRecordsPartitionResult> =
         topics.iter_mut().flat_map(|it| &mut it.partitions).collect();
     loop {
-        signal.take();
+        signal.take_changed();
         let image = context.broker.image();
         for (result, deletion) in results.iter_mut().zip(&mut waiting) {
             if deletion.as_ref().is_some_and(|it| it.update(&image, result)) {
@@ -116,7 +116,7 @@ fn delete(
 
 /// A record deletion in one partition that the leader has completed and the followers have yet to
 /// apply.
-struct Deletion {
+struct PendingDeletion {
     partition: Arc<Partition>,
     /// The offset that the low watermark must reach.
     required: i64,
@@ -124,7 +124,7 @@ struct Deletion {
     key: usize,
 }
 
-impl Deletion {
+impl PendingDeletion {
     /// Updates `result` with the progress of the deletion. Returns true once the deletion has
     /// completed or failed.
     fn update(&self, image: &ClusterImage, result: &mut DeleteRecordsPartitionResult) -> bool {
@@ -142,7 +142,7 @@ impl Deletion {
     }
 }
 
-impl Drop for Deletion {
+impl Drop for PendingDeletion {
     fn drop(&mut self) {
         self.partition.unsubscribe(self.key);
     }

@@ -30,7 +30,7 @@ pub(super) async fn delete_topics(
     let mut wanted = request.topics;
     wanted.extend(request.topic_names.into_iter().map(by_name));
     if !context.broker.settings.get(setting!("delete.topic.enable")) {
-        let error = disabled(context.version);
+        let error = deletion_disabled_error(context.version);
         let responses = wanted.iter().map(|it| topic_result(it, Err(error.clone()))).collect();
         return DeleteTopicsResponse { responses, ..Default::default() };
     }
@@ -45,7 +45,7 @@ pub(super) async fn delete_topics(
                 .await;
         image = context.broker.image();
     }
-    let (accepted, mut responses) = select(&image, wanted);
+    let (accepted, mut responses) = split_valid_topics(&image, wanted);
     let mut known = Vec::new();
     for wanted in accepted {
         match (id_of(&image, &wanted), &caught_up) {
@@ -58,19 +58,20 @@ pub(super) async fn delete_topics(
             (None, Err(error)) => responses.push(topic_result(&wanted, Err(error.clone().into()))),
         }
     }
-    let commands: Vec<Command> = known.iter().map(|(wanted, id)| command(wanted, *id)).collect();
+    let commands: Vec<Command> =
+        known.iter().map(|(wanted, id)| build_command(wanted, *id)).collect();
     let outcomes = forward(&context, &commands, timeout).await;
     for ((wanted, id), outcome) in known.iter().zip(outcomes) {
         let outcome = outcome.map_err(|error| match error.message == DELETION_DISABLED {
-            true => disabled(context.version),
+            true => deletion_disabled_error(context.version),
             false => error,
         });
-        responses.push(deleted(&image, wanted, *id, outcome));
+        responses.push(deletion_result(&image, wanted, *id, outcome));
     }
     DeleteTopicsResponse { responses, ..Default::default() }
 }
 
-fn disabled(version: i16) -> ApiError {
+fn deletion_disabled_error(version: i16) -> ApiError {
     if version < DISABLED_FROM {
         return ApiError::invalid_request(DELETION_DISABLED);
     }
@@ -87,7 +88,7 @@ fn id_of(image: &ClusterImage, wanted: &DeleteTopicState) -> Option<Uuid> {
 
 /// Splits the request into valid entries and error results. A topic must be listed once, by either
 /// name or id.
-fn select(
+fn split_valid_topics(
     image: &ClusterImage,
     wanted: Vec<DeleteTopicState>,
 ) -> (Vec<DeleteTopicState>, Vec<DeletableTopicResult>) {
@@ -129,7 +130,7 @@ fn select(
     (accepted, rejected)
 }
 
-fn command(wanted: &DeleteTopicState, id: Uuid) -> Command {
+fn build_command(wanted: &DeleteTopicState, id: Uuid) -> Command {
     let topic = match &wanted.name {
         Some(name) if mutants::active(Mutant::DeleteByName) => {
             TopicSelector::Name(Arc::from(&**name))
@@ -141,7 +142,7 @@ fn command(wanted: &DeleteTopicState, id: Uuid) -> Command {
 
 /// Builds the DeleteTopics result for one topic. A successful result has both the topic's name and
 /// its id.
-fn deleted(
+fn deletion_result(
     image: &ClusterImage,
     wanted: &DeleteTopicState,
     id: Uuid,
@@ -199,7 +200,7 @@ mod tests {
             ),
             (vec![by_id(0)], 0, "Neither topic name nor id were specified."),
         ] {
-            let (selected, rejected) = select(&image, wanted.clone());
+            let (selected, rejected) = split_valid_topics(&image, wanted.clone());
             assert_eq!(selected.len(), accepted, "{wanted:?}");
             assert_eq!(rejected.len(), usize::from(accepted == 0), "{wanted:?}");
             for it in rejected {
@@ -208,7 +209,7 @@ mod tests {
             }
         }
         // A topic that is listed by both id and name is not deleted.
-        let (selected, rejected) = select(&image, vec![by_id(1), by_name("a")]);
+        let (selected, rejected) = split_valid_topics(&image, vec![by_id(1), by_name("a")]);
         assert_eq!((selected.len(), rejected.len()), (0, 2));
     }
 
@@ -216,8 +217,8 @@ mod tests {
     fn commands_contain_only_topic_ids() {
         let id = Uuid::from_u128(1);
         let expected = Command::DeleteTopic { topic: TopicSelector::Id(id) };
-        assert_eq!(command(&by_name("a"), id), expected);
-        assert_eq!(command(&by_id(1), id), expected);
+        assert_eq!(build_command(&by_name("a"), id), expected);
+        assert_eq!(build_command(&by_id(1), id), expected);
     }
 
     #[test]
@@ -225,9 +226,9 @@ mod tests {
         let topic = metadata::Topic { name: "a".into(), id: Uuid::from_u128(1), partitions: 1 };
         let image = ClusterImage::from_records(&[Record::Topic(topic)]);
         let gone = |id| Err(ApiError::from(ControlError::UnknownTopicId(Uuid::from_u128(id))));
-        let result = deleted(&image, &by_name("a"), Uuid::from_u128(1), gone(1));
+        let result = deletion_result(&image, &by_name("a"), Uuid::from_u128(1), gone(1));
         assert_eq!((result.error_code, result.topic_id), (0, Uuid::from_u128(1)));
-        let result = deleted(&image, &by_id(2), Uuid::from_u128(2), gone(2));
+        let result = deletion_result(&image, &by_id(2), Uuid::from_u128(2), gone(2));
         assert_eq!(result.error_code, ErrorCode::UnknownTopicId.code());
     }
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use config::{Described, Key, Settings, Source, Type, Update};
+use config::{DescribedConfig, Key, Settings, Source, Type, UpdateMode};
 use kafka::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
     DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
@@ -11,7 +11,7 @@ use kafka::messages::describe_configs::{
 use kafka::{ErrorCode, Str};
 use metadata::{ClusterImage, ConfigResource};
 
-use super::config_resource::{ResourceType, resource};
+use super::config_resource::{ResourceType, resolve_resource};
 use super::error::{ApiError, error_fields};
 use super::{Context, loggers};
 use crate::replica::dynamic_settings;
@@ -55,13 +55,17 @@ pub(super) async fn describe_configs(
                     "The response would have more than {ENTRIES_MAX} entries: request fewer \
                      resources at once"
                 ))),
-                _ if it.resource_type == ResourceType::BrokerLogger.wire() => {
+                _ if it.resource_type == ResourceType::BrokerLogger.to_wire() => {
                     loggers::describe(&context, &it.resource_name).map(|entries| {
-                        entries.into_iter().filter(|entry| is_wanted(it, &entry.name)).collect()
+                        entries
+                            .into_iter()
+                            .filter(|entry| is_key_requested(it, &entry.name))
+                            .collect()
                     })
                 }
                 _ => describe(it, &image, &settings).map(|entries| {
-                    let wanted = entries.into_iter().filter(|entry| is_wanted(it, &entry.name));
+                    let wanted =
+                        entries.into_iter().filter(|entry| is_key_requested(it, &entry.name));
                     wanted.map(|entry| entry.into_wire(&request)).collect()
                 }),
             };
@@ -84,7 +88,7 @@ pub(super) async fn describe_configs(
 }
 
 /// Whether the request asks for the config key `name`. A null or empty key list selects all keys.
-fn is_wanted(wanted: &DescribeConfigsResource, name: &str) -> bool {
+fn is_key_requested(wanted: &DescribeConfigsResource, name: &str) -> bool {
     let keys = wanted.configuration_keys.as_deref().unwrap_or_default();
     keys.is_empty() || keys.iter().any(|it| it == name)
 }
@@ -94,7 +98,8 @@ fn describe(
     image: &ClusterImage,
     settings: &Settings,
 ) -> Result<Vec<Entry>, ApiError> {
-    let resource = resource(wanted.resource_type, &wanted.resource_name, settings.node_id())?;
+    let resource =
+        resolve_resource(wanted.resource_type, &wanted.resource_name, settings.node_id())?;
     let empty = BTreeMap::new();
     let own = image.configs.get(&resource).map_or(&empty, |it| &**it);
     Ok(match &resource {
@@ -107,37 +112,37 @@ fn describe(
         ConfigResource::Broker(_) => {
             let known = settings.describe_broker().into_iter().map(Entry::from);
             let prefixed = settings.listener_overrides();
-            let unknown =
-                unknown(image, own).into_iter().filter(|it| !prefixed.contains_key(&*it.name));
-            let prefixed = prefixed
-                .iter()
-                .map(|(name, (key, value, source))| explicit(name, key, *value, source.wire_id()));
+            let unknown = unknown_key_entries(image, own)
+                .into_iter()
+                .filter(|it| !prefixed.contains_key(&*it.name));
+            let prefixed = prefixed.iter().map(|(name, (key, value, source))| {
+                explicit_entry(name, key, *value, source.wire_id())
+            });
             known.chain(prefixed).chain(unknown).collect()
         }
-        ConfigResource::BrokerDefault => defaults(own),
+        ConfigResource::BrokerDefault => cluster_default_entries(own),
         ConfigResource::ClientMetrics(_) => {
             let keys = config::client_metrics_keys();
-            keys.map(|key| entry(key, own, CLIENT_METRICS, None)).collect()
+            keys.map(|key| resolve_entry(key, own, CLIENT_METRICS, None)).collect()
         }
         ConfigResource::Group(_) => {
             let keys = config::group_keys();
-            keys.map(|key| entry(key, own, GROUP, broker_fallback(key, settings))).collect()
+            keys.map(|key| resolve_entry(key, own, GROUP, broker_fallback(key, settings))).collect()
         }
     })
 }
 
-/// The entries of the cluster-wide dynamic broker default.
-fn defaults(own: &BTreeMap<String, String>) -> Vec<Entry> {
+fn cluster_default_entries(own: &BTreeMap<String, String>) -> Vec<Entry> {
     let source = Source::DynamicDefault.wire_id();
     let entries = own.iter().map(|(name, value)| match config::known_key(name) {
-        Some(key) => explicit(name, key, Some(value), source),
-        None => secret(name, source),
+        Some(key) => explicit_entry(name, key, Some(value), source),
+        None => sensitive_entry(name, source),
     });
     entries.collect()
 }
 
 /// Builds the config entry for a key that DescribeConfigs lists only when it is set explicitly.
-fn explicit(name: &str, key: &'static Key, value: Option<&str>, source: i8) -> Entry {
+fn explicit_entry(name: &str, key: &'static Key, value: Option<&str>, source: i8) -> Entry {
     let (name, value) = (Str::from(name), value.filter(|_| !key.is_sensitive()).map(String::from));
     let synonyms = vec![(name.clone(), value.clone(), source)];
     Entry {
@@ -145,25 +150,25 @@ fn explicit(name: &str, key: &'static Key, value: Option<&str>, source: i8) -> E
         key: Some(key),
         value,
         source,
-        read_only: key.update == Update::ReadOnly,
+        read_only: key.update == UpdateMode::ReadOnly,
         synonyms,
     }
 }
 
 /// Builds entries for the unrecognized keys in a broker's dynamic configuration: first the
 /// per-broker keys in `own`, then the cluster-wide defaults.
-fn unknown(image: &ClusterImage, own: &BTreeMap<String, String>) -> Vec<Entry> {
+fn unknown_key_entries(image: &ClusterImage, own: &BTreeMap<String, String>) -> Vec<Entry> {
     let cluster_wide = image.configs.get(&ConfigResource::BrokerDefault);
     let cluster_wide =
         cluster_wide.into_iter().flat_map(|it| it.keys()).filter(|it| !own.contains_key(*it));
     let own = own.keys().map(|name| (name, Source::DynamicBroker));
     let all = own.chain(cluster_wide.map(|name| (name, Source::DynamicDefault)));
     let unknown = all.filter(|(name, _)| config::server_key(name).is_none());
-    unknown.map(|(name, source)| secret(name, source.wire_id())).collect()
+    unknown.map(|(name, source)| sensitive_entry(name, source.wire_id())).collect()
 }
 
 /// Builds a config entry that shows that a key is set, but hides its value.
-fn secret(name: &str, source: i8) -> Entry {
+fn sensitive_entry(name: &str, source: i8) -> Entry {
     let name = Str::from(name);
     let synonyms = vec![(name.clone(), None, source)];
     Entry { name, key: None, value: None, source, read_only: true, synonyms }
@@ -185,7 +190,7 @@ fn broker_fallback(key: &'static Key, settings: &Settings) -> Option<Synonym> {
 }
 
 /// Builds an entry from the resource's own value, or else the fallback, or else the key's default.
-fn entry(
+fn resolve_entry(
     key: &'static Key,
     own: &BTreeMap<String, String>,
     own_source: i8,
@@ -201,8 +206,8 @@ fn entry(
     Entry { name, key: Some(key), value, source, read_only: false, synonyms }
 }
 
-impl From<Described> for Entry {
-    fn from(it: Described) -> Self {
+impl From<DescribedConfig> for Entry {
+    fn from(it: DescribedConfig) -> Self {
         let synonyms = it.synonyms.into_iter();
         Self {
             name: Str::from_static(it.key.name),
@@ -220,7 +225,7 @@ impl From<Described> for Entry {
 impl Entry {
     fn into_wire(self, request: &DescribeConfigsRequest) -> DescribeConfigsResourceResult {
         let synonyms = if request.include_synonyms { self.synonyms } else { Vec::new() };
-        let shown = |value| Str::from(canonical(self.key, value));
+        let shown = |value| Str::from(normalize_value(self.key, value));
         let wire = |(name, value, source): Synonym| DescribeConfigsSynonym {
             name,
             value: value.map(shown),
@@ -243,7 +248,7 @@ impl Entry {
 }
 
 /// Normalizes a config value, because Kafka shows the parsed value, not the text that was set.
-fn canonical(key: Option<&Key>, value: String) -> String {
+fn normalize_value(key: Option<&Key>, value: String) -> String {
     match key.map(|it| it.kind) {
         Some(Type::Boolean) => value.to_lowercase(),
         Some(Type::Double) => value.parse::<f64>().map_or(value, |it| format!("{it:?}")),

@@ -31,7 +31,7 @@ pub(super) async fn describe_quorum(
         _ => false,
     };
     if !is_metadata {
-        return unknown(&request);
+        return unknown_partition_response(&request);
     }
     if let Some(reply) = context.broker.membership.rejection.reply() {
         return describe(&reply, context.version);
@@ -53,14 +53,14 @@ fn describe(reply: &grpc::DescribeQuorumReply, version: i16) -> DescribeQuorumRe
     // the leader's log end offset.
     let state = |member: &grpc::QuorumMember| match member.voter && member.directory_id.is_empty() {
         true => ReplicaState {
-            log_end_offset: offset(reply.committed_offset),
-            ..state(member, version)
+            log_end_offset: to_wire_offset(reply.committed_offset),
+            ..replica_state(member, version)
         },
-        false => state(member, version),
+        false => replica_state(member, version),
     };
     let states = |members: Vec<&grpc::QuorumMember>| members.into_iter().map(state).collect();
     let nodes = reply.members.iter().filter(|_| version >= NODES_FROM);
-    let problem = reply.store_problem().filter(|_| version >= NODES_FROM);
+    let problem = reply.store_rejection_message().filter(|_| version >= NODES_FROM);
     let term = reply.epoch.map_or(0, |it| it.term);
     let partition = ResponsePartitionData {
         // Report a metadata store problem in the message only and leave the error code at 0,
@@ -68,7 +68,7 @@ fn describe(reply: &grpc::DescribeQuorumReply, version: i16) -> DescribeQuorumRe
         error_message: Some(Str::from(problem.as_deref().unwrap_or_default())),
         leader_id: reply.active_id,
         leader_epoch: i32::try_from(term).unwrap_or(i32::MAX),
-        high_watermark: offset(reply.committed_offset),
+        high_watermark: to_wire_offset(reply.committed_offset),
         current_voters: states(voters),
         observers: states(observers),
         ..Default::default()
@@ -87,7 +87,7 @@ fn describe(reply: &grpc::DescribeQuorumReply, version: i16) -> DescribeQuorumRe
     }
 }
 
-fn state(member: &grpc::QuorumMember, version: i16) -> ReplicaState {
+fn replica_state(member: &grpc::QuorumMember, version: i16) -> ReplicaState {
     let directory = config::directory::parse_uuid(&member.directory_id);
     ReplicaState {
         replica_id: member.id,
@@ -104,12 +104,11 @@ fn node(member: &grpc::QuorumMember) -> Option<Node> {
     Some(Node { node_id: member.id, listeners: vec![listener] })
 }
 
-fn offset(offset: u64) -> i64 {
+fn to_wire_offset(offset: u64) -> i64 {
     i64::try_from(offset).unwrap_or(i64::MAX)
 }
 
-/// Returns UNKNOWN_TOPIC_OR_PARTITION for every requested partition.
-fn unknown(request: &DescribeQuorumRequest) -> DescribeQuorumResponse {
+fn unknown_partition_response(request: &DescribeQuorumRequest) -> DescribeQuorumResponse {
     let code = ErrorCode::UnknownTopicOrPartition;
     let topics = request.topics.iter().map(|topic| ResponseTopicData {
         topic_name: topic.topic_name.clone(),

@@ -26,10 +26,11 @@ pub(super) async fn describe_topic_partitions(
         cursor.partition_index < 0 || !named.is_empty() && !named.contains(&*cursor.topic_name)
     };
     if request.cursor.as_ref().is_some_and(is_invalid) {
-        let topics = request.topics.iter().map(|it| failed(&it.name, ErrorCode::InvalidRequest));
+        let topics =
+            request.topics.iter().map(|it| error_topic(&it.name, ErrorCode::InvalidRequest));
         return DescribeTopicPartitionsResponse { topics: topics.collect(), ..Default::default() };
     }
-    let image = context.broker.membership.images.settled().await;
+    let image = context.broker.membership.images.load_after_pending_fencing().await;
     let start = request.cursor.unwrap_or_default();
     let limit = context.broker.settings.get(setting!("max.request.partition.size.limit"));
     let limit = limit.min(request.response_partition_limit).max(1);
@@ -37,13 +38,13 @@ pub(super) async fn describe_topic_partitions(
         let remaining =
             image.topics.keys().map(|it| &**it).skip_while(|it| **it < *start.topic_name);
         let visible = remaining.filter(|name| context.can_describe_topic(&image, name));
-        page(&context, &image, visible, &start, limit)
+        describe_page(&context, &image, visible, &start, limit)
     } else {
-        page(&context, &image, named.range(&*start.topic_name..).copied(), &start, limit)
+        describe_page(&context, &image, named.range(&*start.topic_name..).copied(), &start, limit)
     }
 }
 
-fn page<'a>(
+fn describe_page<'a>(
     context: &Context,
     image: &ClusterImage,
     names: impl Iterator<Item = &'a str>,
@@ -64,7 +65,7 @@ fn page<'a>(
                 .map_or(ErrorCode::InvalidTopicException, |()| ErrorCode::UnknownTopicOrPartition);
             response.topics.push(DescribedTopic {
                 topic_authorized_operations: TOPIC_OPERATIONS,
-                ..failed(name, code)
+                ..error_topic(name, code)
             });
             continue;
         };
@@ -119,7 +120,7 @@ fn last_known_elr(partition: &Partition) -> Vec<i32> {
     leader.into_iter().chain(others).collect()
 }
 
-fn failed(name: &str, code: ErrorCode) -> DescribedTopic {
+fn error_topic(name: &str, code: ErrorCode) -> DescribedTopic {
     DescribedTopic {
         error_code: code.code(),
         name: Some(Str::from(name)),

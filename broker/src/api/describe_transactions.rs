@@ -9,7 +9,7 @@ use kafka::messages::{
     ListTransactionsResponse,
 };
 use kafka::{ErrorCode, Str};
-use transaction_state::{Filter, IdPattern, Listed, Metadata, by_topic};
+use transaction_state::{Filter, IdPattern, ListedTransaction, Metadata, by_topic};
 
 use super::Context;
 
@@ -33,7 +33,7 @@ pub(super) async fn describe_transactions(
         transaction_states.push(match found {
             Ok(metadata) => {
                 repeated_partitions += if is_repeated { metadata.partitions.len() } else { 0 };
-                described(transactional_id, &metadata)
+                describe_transaction(transactional_id, &metadata)
             }
             Err(code) => {
                 Described { transactional_id, error_code: code.code(), ..Default::default() }
@@ -43,7 +43,7 @@ pub(super) async fn describe_transactions(
     DescribeTransactionsResponse { transaction_states, ..Default::default() }
 }
 
-fn described(transactional_id: Str, metadata: &Metadata) -> Described {
+fn describe_transaction(transactional_id: Str, metadata: &Metadata) -> Described {
     let topics = by_topic(&metadata.partitions)
         .map(|(topic, partitions)| TopicData { topic: topic.into(), partitions });
     Described {
@@ -63,7 +63,7 @@ pub(super) async fn list_transactions(
     request: ListTransactionsRequest,
 ) -> ListTransactionsResponse {
     let (filter, unknown_state_filters) = Filter::new(&request);
-    let state = |listed: Listed| ListedState {
+    let state = |listed: ListedTransaction| ListedState {
         transactional_id: (&*listed.transactional_id).into(),
         producer_id: listed.producer_id,
         transaction_state: Str::from_static(listed.state.name()),
@@ -78,7 +78,11 @@ pub(super) async fn list_transactions(
     }
 }
 
-async fn list(context: &Context, filter: Filter, pattern: Str) -> Result<Vec<Listed>, ErrorCode> {
+async fn list(
+    context: &Context,
+    filter: Filter,
+    pattern: Str,
+) -> Result<Vec<ListedTransaction>, ErrorCode> {
     if pattern.len() > PATTERN_BYTES_MAX {
         return Err(ErrorCode::InvalidRegularExpression);
     }

@@ -25,7 +25,7 @@ pub(super) async fn elect_leaders(
         1 => Election::Unclean,
         other => {
             let error = ApiError::invalid_request(format!("Unknown election type {other}"));
-            let wanted = named(&request);
+            let wanted = requested_partitions(&request);
             let outcomes = wanted.iter().map(|_| Err(error.clone())).collect();
             let error_code = if context.version == 0 { 0 } else { error.code.code() };
             return ElectLeadersResponse {
@@ -35,7 +35,11 @@ pub(super) async fn elect_leaders(
             };
         }
     };
-    let wanted = if all { needing_election(&image, election) } else { named(&request) };
+    let wanted = if all {
+        partitions_needing_election(&image, election)
+    } else {
+        requested_partitions(&request)
+    };
     let commands: Vec<Command> = wanted
         .iter()
         .map(|partition| Command::ElectLeader { partition: partition.clone(), election })
@@ -60,7 +64,7 @@ pub(super) async fn elect_leaders(
     ElectLeadersResponse { replica_election_results, ..Default::default() }
 }
 
-fn named(request: &ElectLeadersRequest) -> Vec<TopicPartition> {
+fn requested_partitions(request: &ElectLeadersRequest) -> Vec<TopicPartition> {
     let topics = request.topic_partitions.iter().flatten();
     topics
         .flat_map(|topic| {
@@ -70,8 +74,7 @@ fn named(request: &ElectLeadersRequest) -> Vec<TopicPartition> {
         .collect()
 }
 
-/// All partitions that need an election of this type.
-fn needing_election(image: &ClusterImage, election: Election) -> Vec<TopicPartition> {
+fn partitions_needing_election(image: &ClusterImage, election: Election) -> Vec<TopicPartition> {
     match election {
         Election::Preferred => image
             .partitions

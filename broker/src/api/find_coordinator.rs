@@ -30,7 +30,7 @@ pub(super) async fn find_coordinator(
         }
         _ => {}
     }
-    let image = context.broker.membership.images.settled().await;
+    let image = context.broker.membership.images.load_after_pending_fencing().await;
     let mut coordinators: Vec<Coordinator> =
         keys.into_iter().map(|key| find_one(&context, &image, request.key_type, key)).collect();
     if !single {

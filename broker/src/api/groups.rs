@@ -8,7 +8,7 @@ use kafka::ErrorCode;
 use kafka::messages::*;
 
 use super::Context;
-use super::budget::{limit_repetitions, repetition_filter};
+use super::budget::{duplicate_limiter, limit_duplicates};
 
 /// The limit on filter values in ListGroups, because each is compared with every group. Fewer than
 /// 20 distinct values are meaningful.
@@ -61,7 +61,7 @@ pub(super) async fn offset_commit(
 ) -> OffsetCommitResponse {
     let image = context.broker.image();
     let (commit, rejected) =
-        wire::commit_offsets(&request, context.version, |name, id| resolve(&image, name, id));
+        wire::commit_offsets(&request, context.version, |name, id| resolve_topic(&image, name, id));
     let commit = Request::CommitOffsets(commit);
     let reply = context.broker.groups.call(&request.group_id, commit).await;
     wire::commit_offsets_response(&expect_reply!(reply, Reply::CommitOffsets), rejected)
@@ -71,10 +71,10 @@ pub(super) async fn offset_fetch(
     context: Context,
     mut request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
-    limit_repetitions(&mut request.groups, |it| it.group_id.clone());
+    limit_duplicates(&mut request.groups, |it| it.group_id.clone());
     let image = context.broker.image();
     // An unknown topic that is requested by name has no offsets, which is not an error.
-    let find = |_: &Name, name: &str, id: Uuid| match resolve(&image, name, id) {
+    let find = |_: &Name, name: &str, id: Uuid| match resolve_topic(&image, name, id) {
         Err(ErrorCode::UnknownTopicOrPartition) => Err(ErrorCode::None),
         found => found,
     };
@@ -84,7 +84,7 @@ pub(super) async fn offset_fetch(
     let mut groups = Vec::new();
     for mut group in wire::fetch_offsets(&request, context.version, find) {
         // Limit duplicate partitions, because each committed offset can have kilobytes of metadata.
-        let mut admit = repetition_filter();
+        let mut admit = duplicate_limiter();
         for topic in group.request.topics.iter_mut().flatten() {
             topic.partitions.retain(|partition| admit((topic.topic_id, *partition)));
         }
@@ -106,7 +106,7 @@ pub(super) async fn offset_delete(
 ) -> OffsetDeleteResponse {
     let image = context.broker.image();
     let (delete, rejected) =
-        wire::delete_offsets(&request, |name| resolve(&image, name, Uuid::nil()));
+        wire::delete_offsets(&request, |name| resolve_topic(&image, name, Uuid::nil()));
     let delete = Request::DeleteOffsets(delete);
     let reply = context.broker.groups.call(&request.group_id, delete).await;
     let response =
@@ -146,7 +146,7 @@ pub(super) async fn describe_groups(
     context: Context,
     mut request: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
-    limit_repetitions(&mut request.groups, Clone::clone);
+    limit_duplicates(&mut request.groups, Clone::clone);
     let mut groups = Vec::new();
     for (_, ids) in context.broker.groups.by_shard(wire::described_group_ids(&request)) {
         let Some(first) = ids.first().cloned() else { continue };
@@ -192,7 +192,7 @@ pub(super) async fn list_groups(
     response
 }
 
-pub(super) fn resolve(
+pub(super) fn resolve_topic(
     image: &ClusterImage,
     name: &str,
     id: Uuid,
@@ -201,11 +201,11 @@ pub(super) fn resolve(
         let name = image.topic_names.get(&id);
         let topic =
             name.and_then(|name| image.topics.get(name)).ok_or(ErrorCode::UnknownTopicId)?;
-        return Ok(known(topic));
+        return Ok(to_wire_topic(topic));
     }
-    image.topics.get(name).map(|it| known(it)).ok_or(ErrorCode::UnknownTopicOrPartition)
+    image.topics.get(name).map(|it| to_wire_topic(it)).ok_or(ErrorCode::UnknownTopicOrPartition)
 }
 
-fn known(topic: &::metadata::Topic) -> wire::Topic {
+fn to_wire_topic(topic: &::metadata::Topic) -> wire::Topic {
     wire::Topic { name: topic.name.clone(), id: topic.id, partitions: topic.partitions }
 }

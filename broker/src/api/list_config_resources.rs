@@ -7,7 +7,7 @@ use kafka::{ErrorCode, Str};
 use metadata::{ClusterImage, ConfigResource};
 
 use super::Context;
-use super::budget::limit_repetitions;
+use super::budget::limit_duplicates;
 use super::config_resource::ResourceType;
 
 /// The first version that selects resource types. Version 0 is ListClientMetricsResources.
@@ -17,7 +17,7 @@ pub(super) async fn list_config_resources(
     context: Context,
     mut request: ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {
-    limit_repetitions(&mut request.resource_types, |it| *it);
+    limit_duplicates(&mut request.resource_types, |it| *it);
     let types: Result<Vec<ResourceType>, _> = match &request.resource_types[..] {
         _ if context.version < TYPES_FROM => Ok(vec![ResourceType::ClientMetrics]),
         [] => Ok(ResourceType::ALL.to_vec()),
@@ -53,7 +53,8 @@ fn list(image: &ClusterImage, kind: ResourceType) -> Vec<Listed> {
             _ => None,
         }),
     };
-    let listed =
-        names.into_iter().map(|resource_name| Listed { resource_name, resource_type: kind.wire() });
+    let listed = names
+        .into_iter()
+        .map(|resource_name| Listed { resource_name, resource_type: kind.to_wire() });
     listed.collect()
 }

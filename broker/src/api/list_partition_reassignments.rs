@@ -16,14 +16,14 @@ pub(super) async fn list_partition_reassignments(
 ) -> ListPartitionReassignmentsResponse {
     let image = context.broker.image();
     let moving: Vec<&Arc<Partition>> = match &request.topics {
-        None => image.partitions.values().filter(|it| is_moving(it)).collect(),
+        None => image.partitions.values().filter(|it| is_reassigning(it)).collect(),
         Some(topics) => topics
             .iter()
             .filter_map(|topic| Some((image.topics.get(&*topic.name)?, &topic.partition_indexes)))
             .flat_map(|(topic, indexes)| {
                 indexes.iter().filter_map(|index| image.partition(&topic.name, *index))
             })
-            .filter(|it| is_moving(it))
+            .filter(|it| is_reassigning(it))
             .collect(),
     };
     let mut topics: Vec<OngoingTopicReassignment> = Vec::new();
@@ -45,6 +45,6 @@ pub(super) async fn list_partition_reassignments(
     ListPartitionReassignmentsResponse { topics, ..Default::default() }
 }
 
-fn is_moving(partition: &Partition) -> bool {
+fn is_reassigning(partition: &Partition) -> bool {
     !partition.adding_replicas.is_empty() || !partition.removing_replicas.is_empty()
 }

@@ -44,7 +44,7 @@ pub(super) fn describe(
     context: &Context,
     broker: &str,
 ) -> Result<Vec<DescribeConfigsResourceResult>, ApiError> {
-    let levels = lock(context, broker)?;
+    let levels = lock_levels(context, broker)?;
     let entries = loggers(&levels).into_iter().map(|(name, module)| {
         let level = LEVELS.iter().find(|it| it.1 == levels.get(&module));
         DescribeConfigsResourceResult {
@@ -64,9 +64,10 @@ pub(super) fn alter(
     operations: &[(String, ConfigOperation)],
     validate_only: bool,
 ) -> Result<(), ApiError> {
-    let mut levels = lock(context, broker)?;
+    let mut levels = lock_levels(context, broker)?;
     let loggers = loggers(&levels);
-    let changes = operations.iter().map(|(name, operation)| change(&loggers, name, operation));
+    let changes =
+        operations.iter().map(|(name, operation)| parse_level_change(&loggers, name, operation));
     let changes: Vec<_> = changes.collect::<Result<_, _>>()?;
     if !validate_only {
         // Write the audit entry first, because the change may turn the audit log off.
@@ -76,7 +77,10 @@ pub(super) fn alter(
     Ok(())
 }
 
-fn lock(context: &Context, broker: &str) -> Result<MutexGuard<'static, LogLevels>, ApiError> {
+fn lock_levels(
+    context: &Context,
+    broker: &str,
+) -> Result<MutexGuard<'static, LogLevels>, ApiError> {
     let me = context.broker.options.id;
     if broker.parse() != Ok(me) {
         let reason = format!("Unexpected broker id, expected {me}, but received '{broker:.100}'");
@@ -92,7 +96,7 @@ fn loggers(levels: &LogLevels) -> BTreeMap<String, String> {
     named.chain([(ROOT.to_owned(), String::new())]).collect()
 }
 
-fn change<'a>(
+fn parse_level_change<'a>(
     loggers: &'a BTreeMap<String, String>,
     name: &str,
     operation: &ConfigOperation,
@@ -132,7 +136,11 @@ mod tests {
             (ROOT, ConfigOperation::Delete, ErrorCode::InvalidRequest),
             (ROOT, ConfigOperation::Append("INFO".into()), ErrorCode::InvalidRequest),
         ] {
-            assert_eq!(change(&loggers, name, &operation).unwrap_err().code, code, "{operation:?}");
+            assert_eq!(
+                parse_level_change(&loggers, name, &operation).unwrap_err().code,
+                code,
+                "{operation:?}"
+            );
         }
     }
 }

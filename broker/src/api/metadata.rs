@@ -48,10 +48,10 @@ pub(super) async fn metadata(context: Context, request: MetadataRequest) -> Meta
     let creates = context.version < 4 || request.allow_auto_topic_creation;
     let mut create_errors = Vec::new();
     if creates && context.broker.options.auto_create_topics {
-        create_errors = create_missing(&context, &wanted).await;
+        create_errors = create_missing_topics(&context, &wanted).await;
     }
-    let image = context.broker.membership.images.settled().await;
-    let named = |wanted: &MetadataRequestTopic| named_topic(&image, wanted, &context);
+    let image = context.broker.membership.images.load_after_pending_fencing().await;
+    let named = |wanted: &MetadataRequestTopic| describe_requested_topic(&image, wanted, &context);
     let mut topics: Vec<MetadataResponseTopic> = if all {
         image.topics.values().map(|it| describe(&image, it, &context)).collect()
     } else {
@@ -112,19 +112,23 @@ fn brokers(image: &ClusterImage, context: &Context) -> Vec<MetadataResponseBroke
 
 /// The broker id that is reported to clients as the controller. As in Kafka, this is a live broker,
 /// because any broker forwards admin requests. This broker reports itself, since the client can
-/// evidently reach it, unless its lease (recent contact with the controller) has expired.
+/// evidently reach it, unless its lease has expired.
 pub(super) fn controller_for_clients(image: &ClusterImage, context: &Context) -> i32 {
     let has_lease = context.broker.membership.lease.is_valid(monotonic_ms());
-    forwarder(image, context.broker.options.id, has_lease).unwrap_or(-1)
+    admin_forwarding_broker(image, context.broker.options.id, has_lease).unwrap_or(-1)
 }
 
-fn forwarder(image: &ClusterImage, me: BrokerId, has_lease: bool) -> Option<BrokerId> {
+fn admin_forwarding_broker(
+    image: &ClusterImage,
+    me: BrokerId,
+    has_lease: bool,
+) -> Option<BrokerId> {
     let mut active = image.brokers.keys().copied().filter(|id| image.is_active(*id));
     let mine = image.is_active(me).then_some(me);
     if has_lease && mine.is_some() { mine } else { active.find(|id| *id != me).or(mine) }
 }
 
-fn named_topic(
+fn describe_requested_topic(
     image: &ClusterImage,
     wanted: &MetadataRequestTopic,
     context: &Context,
@@ -201,7 +205,7 @@ pub(super) fn describe_partition(
 }
 
 /// Auto-creates the requested topics that do not exist. Returns the topics to report with an error.
-async fn create_missing(
+async fn create_missing_topics(
     context: &Context,
     wanted: &[MetadataRequestTopic],
 ) -> Vec<(Str, ErrorCode)> {
@@ -235,11 +239,11 @@ mod tests {
     #[test]
     fn admin_requests_go_to_a_broker_that_reaches_the_controller() {
         let image = ClusterImage::from_records(&[broker(1, false), broker(2, false)]);
-        assert_eq!(forwarder(&image, 1, true), Some(1));
-        assert_eq!(forwarder(&image, 1, false), Some(2));
+        assert_eq!(admin_forwarding_broker(&image, 1, true), Some(1));
+        assert_eq!(admin_forwarding_broker(&image, 1, false), Some(2));
         let alone = ClusterImage::from_records(&[broker(1, false), broker(2, true)]);
-        assert_eq!(forwarder(&alone, 1, false), Some(1), "there is nobody else");
-        assert_eq!(forwarder(&alone, 2, true), Some(1));
-        assert_eq!(forwarder(&ClusterImage::default(), 1, true), None);
+        assert_eq!(admin_forwarding_broker(&alone, 1, false), Some(1), "there is nobody else");
+        assert_eq!(admin_forwarding_broker(&alone, 2, true), Some(1));
+        assert_eq!(admin_forwarding_broker(&ClusterImage::default(), 1, true), None);
     }
 }

@@ -77,13 +77,13 @@ use futures::future::Either;
 use kafka::messages::{ProduceRequest, ProduceResponse};
 use kafka::{ApiKey, Chunks, Decoder, RequestHeader};
 
-use self::access::{Access, Gate};
-use self::budget::Budget;
+use self::access::{Authorize, RequestAuthorizer};
+use self::budget::ElementLimits;
 pub use self::caller::Caller;
 use self::context::Context;
-use self::produce_verification::Guards;
+use self::produce_verification::VerificationGuards;
 use self::responder::{Responder, metered};
-use self::throttling::{Meter, Throttled};
+use self::throttling::{QuotaMeter, Throttled};
 use crate::broker::Broker;
 
 /// The result of dispatching one request.
@@ -101,7 +101,7 @@ pub enum Reply {
 
 impl Reply {
     /// Polls a request handler once, so that it runs until it completes or has to wait.
-    pub fn start(mut self, context: &mut task::Context<'_>) -> Self {
+    pub fn poll_once(mut self, context: &mut task::Context<'_>) -> Self {
         let Self::Later(response) = &mut self else { return self };
         match response.as_mut().poll(context) {
             Poll::Pending => self,
@@ -113,14 +113,16 @@ impl Reply {
 
 /// Decodes one request frame and starts to handle it.
 pub fn dispatch(broker: &Arc<Broker>, caller: &Arc<Caller>, frame: Bytes) -> Reply {
-    let (request_bytes, budget) = (frame.len(), Budget::new(broker, caller));
+    let (request_bytes, budget) = (frame.len(), ElementLimits::new(broker, caller));
     let mut body = Decoder::with_element_limit(frame, budget.elements_max);
     let header = match RequestHeader::decode(&mut body) {
         Ok(header) => header,
         Err(error) => return Reply::Close(format!("request header: {error}")),
     };
     let RequestHeader { api_key: key, api_version: version, correlation_id, client_id } = header;
-    if !key.is_extension() && !kafka::find_served(key).is_some_and(|served| served.has(version)) {
+    if !key.is_extension()
+        && !kafka::find_supported_api(key).is_some_and(|served| served.supports_version(version))
+    {
         if key == ApiKey::ApiVersions {
             // KIP-511: respond with version 0, which lists the supported versions.
             return kafka::unsupported_api_versions(correlation_id)
@@ -154,7 +156,7 @@ pub fn dispatch(broker: &Arc<Broker>, caller: &Arc<Caller>, frame: Bytes) -> Rep
         request_bytes,
         request_elements: 0,
     };
-    let meter = Meter::start(&context).map(Arc::new);
+    let meter = QuotaMeter::start(&context).map(Arc::new);
     UndecodedRequest { context, correlation_id, body, budget, meter }.route(key)
 }
 
@@ -163,8 +165,8 @@ struct UndecodedRequest {
     context: Context,
     correlation_id: i32,
     body: Decoder,
-    budget: Budget,
-    meter: Option<Arc<Meter>>,
+    budget: ElementLimits,
+    meter: Option<Arc<QuotaMeter>>,
 }
 
 impl UndecodedRequest {
@@ -250,13 +252,13 @@ impl UndecodedRequest {
 
     fn handle<R, F>(self, handler: impl FnOnce(Context, R) -> F) -> Reply
     where
-        R: Access,
+        R: Authorize,
         R::Response: Throttled,
         F: Future<Output = R::Response> + Send + 'static,
     {
-        self.accept(
-            |_: &R, responder, denial| responder.now(denial),
-            |responder, context, request| responder.later(handler(context, request)),
+        self.decode_and_authorize(
+            |_: &R, responder, denial| responder.respond_now(denial),
+            |responder, context, request| responder.respond_later(handler(context, request)),
         )
     }
 
@@ -266,14 +268,15 @@ impl UndecodedRequest {
             let reason = "cannot keep track of all rejected batches; the producer will reconnect";
             return Reply::Close(reason.into());
         }
-        let deny =
-            |request: &ProduceRequest, responder, denial| produced(request.acks, responder, denial);
-        self.accept(deny, verify_and_append)
+        let deny = |request: &ProduceRequest, responder, denial| {
+            produce_reply(request.acks, responder, denial)
+        };
+        self.decode_and_authorize(deny, verify_and_append)
     }
 
     /// Decodes and authorizes the request body. Calls `run` with the authorized part of the
     /// request, or `deny` with the error response if the whole request is denied.
-    fn accept<R: Access>(
+    fn decode_and_authorize<R: Authorize>(
         self,
         deny: impl FnOnce(&R, Responder<R::Response>, R::Response) -> Reply,
         run: impl FnOnce(Responder<R::Response>, Context, R) -> Reply,
@@ -281,7 +284,7 @@ impl UndecodedRequest {
         let Self { mut context, correlation_id, mut body, budget, meter } = self;
         let version = context.version;
         let timer = meter.clone();
-        let stopwatch = timer.as_deref().and_then(Meter::time);
+        let stopwatch = timer.as_deref().and_then(QuotaMeter::start_stopwatch);
         let (mut request, charge) = match budget.decode::<R>(&context, &mut body) {
             Ok(decoded) => decoded,
             Err(error) => return Reply::Close(format!("{} v{version}: {error}", R::NAME)),
@@ -291,13 +294,14 @@ impl UndecodedRequest {
         // copy.
         drop(body);
         let is_slow = charge.is_some();
-        let mut responder = Responder { correlation_id, version, amendment: None, meter, charge };
+        let mut responder =
+            Responder { correlation_id, version, response_filter: None, meter, charge };
         let authorize_and_run = move || {
             let _stopwatch = stopwatch;
-            if let Some(gate) = Gate::new(&context) {
+            if let Some(gate) = RequestAuthorizer::new(&context) {
                 match request.authorize(&gate) {
-                    Ok(amendment) => {
-                        responder.amendment = amendment.map(|it| (it, context.clone()))
+                    Ok(response_filter) => {
+                        responder.response_filter = response_filter.map(|it| (it, context.clone()))
                     }
                     Err(denial) => return deny(&request, responder, denial),
                 }
@@ -311,7 +315,7 @@ impl UndecodedRequest {
         // first. A no-op waker is enough, because the connection task polls the reply again with
         // its own waker.
         crate::blocking::in_place(|| {
-            authorize_and_run().start(&mut task::Context::from_waker(Waker::noop()))
+            authorize_and_run().poll_once(&mut task::Context::from_waker(Waker::noop()))
         })
     }
 }
@@ -322,7 +326,7 @@ fn verify_and_append(
     context: Context,
     request: ProduceRequest,
 ) -> Reply {
-    let mut guards = Guards::take(&context, &request);
+    let mut guards = VerificationGuards::for_request(&context, &request);
     if !guards.need_verification() {
         return append(responder, context, request, &guards);
     }
@@ -338,26 +342,26 @@ fn append(
     responder: Responder<ProduceResponse>,
     context: Context,
     request: ProduceRequest,
-    guards: &Guards,
+    guards: &VerificationGuards,
 ) -> Reply {
     let acks = request.acks;
     match produce::produce(context, request, guards) {
-        Either::Left(response) => produced(acks, responder, response.into_inner()),
-        Either::Right(response) => responder.later(response),
+        Either::Left(response) => produce_reply(acks, responder, response.into_inner()),
+        Either::Right(response) => responder.respond_later(response),
     }
 }
 
 /// Builds the reply to a Produce request. With acks=0, an error closes the connection, as in Kafka,
 /// so that the client notices.
-fn produced(
+fn produce_reply(
     acks: i16,
     mut responder: Responder<ProduceResponse>,
     response: ProduceResponse,
 ) -> Reply {
     if acks != 0 {
-        return responder.now(response);
+        return responder.respond_now(response);
     }
-    match produce::first_error(&responder.amend(response)) {
+    match produce::first_error(&responder.apply_response_filter(response)) {
         Some(error) => Reply::Close(format!("Produce with acks=0: {error}")),
         None => Reply::Nothing,
     }

@@ -21,15 +21,15 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Context;
 use super::lookup::{find_replica, find_topic, is_wrong_leader, node_endpoints};
-use super::produce_order::{SequencedBatch, identify};
+use super::produce_order::{SequencedBatch, read_batch_id};
 use super::produce_validation::{Validator, add_record_errors};
-use super::produce_verification::Guards;
+use super::produce_verification::VerificationGuards;
 use super::rejected_batches::BatchId;
 use crate::broker::Broker;
 use crate::clock::now_ms;
 use crate::limits::SHARED_FRAME_BYTES;
 use crate::metrics::Traffic;
-use crate::replica::{Acknowledge, Completion, ReplicaError, is_internal};
+use crate::replica::{AckCondition, ProduceCompletion, ReplicaError, is_internal};
 
 /// The first version whose responses include the current leader (KIP-951).
 const LEADERS_VERSION: i16 = 10;
@@ -55,12 +55,12 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(60);
 const OVERTAKING: &str = "an earlier batch of this producer was rejected and must be sent first";
 
 /// A response that waits for replication or for an fsync.
-struct Pending {
+struct DelayedProduce {
     response: ProduceResponse,
     /// The identity of each partition's batch, in response order. `None` if the producer is not
     /// idempotent.
     batches: Vec<Option<BatchId>>,
-    completion: Arc<Completion>,
+    completion: Arc<ProduceCompletion>,
     timeout: Duration,
     context: Context,
 }
@@ -70,7 +70,7 @@ struct Pending {
 pub(super) fn produce(
     context: Context,
     request: ProduceRequest,
-    guards: &Guards,
+    guards: &VerificationGuards,
 ) -> Either<Ready<ProduceResponse>, impl Future<Output = ProduceResponse> + Send + use<>> {
     let acks = request.acks;
     if !(-1..=1).contains(&acks) {
@@ -85,7 +85,7 @@ pub(super) fn produce(
     let image = broker.image();
     let now_ms = now_ms();
     let slots = request.topic_data.iter().map(|it| it.partition_data.len()).sum();
-    let completion = Completion::new(slots);
+    let completion = ProduceCompletion::new(slots);
     let mut validator = Validator::new(context.version, now_ms);
     let (mut slot, mut awaits_flush) = (0, false);
     let mut responses = Vec::with_capacity(request.topic_data.len());
@@ -103,10 +103,11 @@ pub(super) fn produce(
                 PartitionProduceResponse { index: data.index, ..Default::default() };
             let hosted =
                 found.clone().and_then(|id| find_replica(&broker.replicas, &image, id, data.index));
-            let traffic = hosted.as_ref().map_or(broker.metrics.topics.other(), |it| &it.traffic);
+            let traffic =
+                hosted.as_ref().map_or(broker.metrics.topics.unhosted(), |it| &it.traffic);
             traffic.produce_requests.increment();
             let records = data.records.map(|it| it.to_bytes()).unwrap_or_default();
-            let sequenced = identify(&records).map(|id| SequencedBatch {
+            let sequenced = read_batch_id(&records).map(|id| SequencedBatch {
                 context: &context,
                 topic: &topic.name,
                 topic_id: topic.topic_id,
@@ -126,15 +127,17 @@ pub(super) fn produce(
                 guards.check(slot)?;
                 let records =
                     validator.validate(records, &partition.config_for_append(acks == -1)?)?;
-                let recent_epoch =
-                    sequenced.and_then(|_| partition.leader_epoch_within(LEADER_CHANGE_GRACE_MS));
+                let recent_epoch = sequenced
+                    .and_then(|_| partition.leader_epoch_if_recent(LEADER_CHANGE_GRACE_MS));
                 let is_after_failover = recent_epoch.is_some_and(|epoch| epoch > 0);
                 let records = records.with_first_sequence(
-                    sequenced.and_then(|it| it.first_sequence(is_after_failover)),
+                    sequenced.and_then(|it| it.max_initial_sequence(is_after_failover)),
                 );
-                let when = match acks == -1 || leadership_uncertain && !partition.leads_alone() {
-                    true => Acknowledge::WhenReplicated,
-                    false => Acknowledge::WhenFlushed,
+                let when = match acks == -1
+                    || leadership_uncertain && !partition.is_only_eligible_leader()
+                {
+                    true => AckCondition::WhenReplicated,
+                    false => AckCondition::WhenFlushed,
                 };
                 let wait = (&completion, slot, when);
                 let appended = partition
@@ -144,8 +147,8 @@ pub(super) fn produce(
                         if is_overtaking {
                             return ReplicaError::NotEnoughReplicas;
                         }
-                        retry_unverified(if recent_epoch.is_some() {
-                            retry_gap(error)
+                        make_unverified_retriable(if recent_epoch.is_some() {
+                            make_sequence_gap_retriable(error)
                         } else {
                             error
                         })
@@ -159,7 +162,7 @@ pub(super) fn produce(
                     partition_response.base_offset = appended.base_offset;
                     partition_response.log_append_time_ms = appended.log_append_time_ms;
                     if let Some(batch) = sequenced {
-                        batch.appended();
+                        batch.record_appended();
                     }
                 }
                 Err(error) => {
@@ -168,7 +171,7 @@ pub(super) fn produce(
                         partition_response.error_message = Some(Str::from_static(OVERTAKING));
                     }
                     if let Some(batch) = sequenced {
-                        batch.rejected(error.code());
+                        batch.record_rejected(error.code());
                     }
                     if let Ok(partition) = &hosted {
                         add_record_errors(&mut partition_response, &partition.id, &error);
@@ -185,7 +188,7 @@ pub(super) fn produce(
             partition_responses: partitions,
         });
     }
-    completion.settle(None, Ok(()));
+    completion.complete_slot(None, Ok(()));
     let mut response = ProduceResponse { responses, ..Default::default() };
     if acks == 0 || acks == 1 && !leadership_uncertain && !awaits_flush {
         add_current_leaders(&context, &mut response);
@@ -195,7 +198,7 @@ pub(super) fn produce(
     if acks == 1 && !leadership_uncertain {
         timeout = timeout.max(FLUSH_TIMEOUT);
     }
-    Either::Right(Pending { response, batches, completion, timeout, context }.finish())
+    Either::Right(DelayedProduce { response, batches, completion, timeout, context }.finish())
 }
 
 /// The message of the first partition error, for a request that gets no response (acks=0).
@@ -206,7 +209,7 @@ pub(super) fn first_error(response: &ProduceResponse) -> Option<String> {
     Some(message.unwrap_or_else(|| ErrorCode::from(failed.error_code).message().into()))
 }
 
-impl Pending {
+impl DelayedProduce {
     async fn finish(mut self) -> ProduceResponse {
         let incomplete_error = self.wait().await;
         let (context, broker) = (&self.context, &*self.context.broker);
@@ -222,14 +225,14 @@ impl Pending {
                     self.completion.outcome(slot).unwrap_or_else(|| Err(incomplete_error.clone()));
                 let Err(error) = outcome else { continue };
                 fill_error(response, &error);
-                count_error(broker, broker.metrics.topics.other(), &error);
+                count_error(broker, broker.metrics.topics.unhosted(), &error);
                 // The batch was appended but its acknowledgement failed. Track it as rejected, so
                 // that later batches cannot overtake its retry if a truncation removes the
                 // producer's state from the log.
                 if let Some(id) = *batch {
                     let (topic_id, partition) = (*topic_id, response.index);
                     SequencedBatch { context, topic: name, topic_id, partition, id }
-                        .rejected(error.code());
+                        .record_rejected(error.code());
                 }
             }
         }
@@ -255,7 +258,7 @@ impl Pending {
             // Wake up no later than the expiry of the broker's lease, to fail the request at that
             // time. No further grace period is needed, because the followers have already had
             // `EXPIRED_LEASE_TIMEOUT` to replicate.
-            pause = match broker.membership.lease_left() {
+            pause = match broker.membership.lease_time_left() {
                 Duration::ZERO => EXPIRED_LEASE_TIMEOUT,
                 left => left.min(EXPIRED_LEASE_TIMEOUT),
             };
@@ -269,7 +272,7 @@ impl Pending {
 ///
 /// OUT_OF_ORDER_SEQUENCE_NUMBER would tell the client that records were lost. librdkafka would then
 /// bump its epoch and resend batches that other partitions have already stored.
-fn retry_gap(error: ReplicaError) -> ReplicaError {
+fn make_sequence_gap_retriable(error: ReplicaError) -> ReplicaError {
     let skips = matches!(
         &error,
         ReplicaError::Append(append) if matches!(
@@ -285,7 +288,7 @@ fn retry_gap(error: ReplicaError) -> ReplicaError {
 /// invalidated when the transaction ends, but also by a repeated marker or a leader change, and
 /// INVALID_TXN_STATE is fatal to a producer. The retry is verified again, which shows whether the
 /// transaction has really ended.
-fn retry_unverified(error: ReplicaError) -> ReplicaError {
+fn make_unverified_retriable(error: ReplicaError) -> ReplicaError {
     match &error {
         ReplicaError::Append(append)
             if matches!(
@@ -300,7 +303,7 @@ fn retry_unverified(error: ReplicaError) -> ReplicaError {
 }
 
 fn count_error(broker: &Broker, traffic: &Traffic, error: &ReplicaError) {
-    broker.metrics.requests.failed(ApiKey::Produce, error.code());
+    broker.metrics.requests.record_error(ApiKey::Produce, error.code());
     if !error.is_misdirected() {
         traffic.failed_produce_requests.increment();
     }

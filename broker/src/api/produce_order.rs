@@ -12,7 +12,7 @@ use partition_log::{AppendError, ProducerError};
 use records::BatchHeader;
 
 use super::Context;
-use super::rejected_batches::{BatchId, Overtaking, RejectedBatches, Target};
+use super::rejected_batches::{BatchId, OutOfOrderAction, RejectedBatches, TargetPartition};
 use crate::replica::ReplicaError;
 
 /// The maximum length of a topic name.
@@ -30,7 +30,7 @@ pub(super) struct SequencedBatch<'a> {
 
 /// Reads the producer id, epoch and base sequence of an idempotent producer's batch. Skips the
 /// checksum, so that a batch whose records were corrupted in transit can still be identified.
-pub(super) fn identify(records: &[u8]) -> Option<BatchId> {
+pub(super) fn read_batch_id(records: &[u8]) -> Option<BatchId> {
     let header = BatchHeader::read(records).ok()?;
     (header.has_producer_id() && header.base_sequence >= 0).then_some(BatchId {
         producer_id: header.producer_id,
@@ -40,11 +40,12 @@ pub(super) fn identify(records: &[u8]) -> Option<BatchId> {
 }
 
 /// Records that all batches of a topic were rejected before they reached the handler.
-pub(super) fn topic_rejected(context: &Context, topic: &TopicProduceData, code: ErrorCode) {
+pub(super) fn record_topic_rejected(context: &Context, topic: &TopicProduceData, code: ErrorCode) {
     for data in &topic.partition_data {
-        if let Some(id) = data.records.as_ref().and_then(|it| identify(&it.to_bytes())) {
+        if let Some(id) = data.records.as_ref().and_then(|it| read_batch_id(&it.to_bytes())) {
             let (topic_id, partition) = (topic.topic_id, data.index);
-            SequencedBatch { context, topic: &topic.name, topic_id, partition, id }.rejected(code);
+            SequencedBatch { context, topic: &topic.name, topic_id, partition, id }
+                .record_rejected(code);
         }
     }
 }
@@ -52,26 +53,27 @@ pub(super) fn topic_rejected(context: &Context, topic: &TopicProduceData, code: 
 impl SequencedBatch<'_> {
     /// The highest base sequence to accept if the log has no state for this producer. Shortly after
     /// a failover it is 0, because the producer's first batch may have gone to the previous leader.
-    pub(super) fn first_sequence(self, is_after_failover: bool) -> Option<i32> {
+    pub(super) fn max_initial_sequence(self, is_after_failover: bool) -> Option<i32> {
         if is_after_failover && !mutants::active(Mutant::AcceptGapAfterFailover) {
             return Some(0);
         }
-        self.if_any_rejected(|rejected, target| rejected.first_sequence(target, self.id)).flatten()
+        self.if_any_rejected(|rejected, target| rejected.max_initial_sequence(target, self.id))
+            .flatten()
     }
 
-    pub(super) fn appended(self) {
-        self.if_any_rejected(|rejected, target| rejected.appended(target, self.id));
+    pub(super) fn record_appended(self) {
+        self.if_any_rejected(|rejected, target| rejected.on_appended(target, self.id));
     }
 
-    pub(super) fn rejected(self, code: ErrorCode) {
+    pub(super) fn record_rejected(self, code: ErrorCode) {
         // Remember only batches that the client will resend. That includes MESSAGE_TOO_LARGE, after
         // which the Java client splits the batch and resends the same sequence numbers.
         if !code.retriable() && code != ErrorCode::MessageTooLarge {
-            self.if_any_rejected(|rejected, target| rejected.failed(target, self.id));
+            self.if_any_rejected(|rejected, target| rejected.on_fatal_error(target, self.id));
         } else if self.topic.len() <= TOPIC_NAME_BYTES_MAX
             && !mutants::active(Mutant::ForgetRejectedBatch)
         {
-            self.context.caller.rejected_batches().insert(&self.target(), self.id);
+            self.context.caller.rejected_batches().insert(&self.target_partition(), self.id);
         }
     }
 
@@ -85,25 +87,30 @@ impl SequencedBatch<'_> {
             return false;
         };
         let overtaking = self
-            .if_any_rejected(|rejected, target| rejected.overtaking(target, self.id, *expected))
+            .if_any_rejected(|rejected, target| {
+                rejected.out_of_order_action(target, self.id, *expected)
+            })
             .flatten();
         if overtaking.is_some() {
             mutants::reach(RecoveryPath::OvertakingBatch);
         }
-        overtaking == Some(Overtaking::Retry)
+        overtaking == Some(OutOfOrderAction::Retry)
     }
 
     /// Calls `act` only if an idempotent producer's batch was rejected on this connection. That is
     /// rare, so most requests skip the metadata lookups.
-    fn if_any_rejected<T>(self, act: impl FnOnce(&mut RejectedBatches, &Target) -> T) -> Option<T> {
+    fn if_any_rejected<T>(
+        self,
+        act: impl FnOnce(&mut RejectedBatches, &TargetPartition) -> T,
+    ) -> Option<T> {
         let mut rejected = self.context.caller.rejected_batches();
         if rejected.is_empty() {
             return None;
         }
-        Some(act(&mut rejected, &self.target()))
+        Some(act(&mut rejected, &self.target_partition()))
     }
 
-    fn target(self) -> Target {
+    fn target_partition(self) -> TargetPartition {
         let Self { context, topic, topic_id, partition, .. } = self;
         let image = context.broker.image();
         let name: Option<Arc<str>> = match topic_id.is_nil() {
@@ -111,12 +118,17 @@ impl SequencedBatch<'_> {
             false => image.topic_names.get(&topic_id).cloned(),
         };
         let Some(known) = name.as_ref().and_then(|name| image.topics.get(name)) else {
-            return Target { name, topic_id, partition, leader_epoch: None };
+            return TargetPartition { name, topic_id, partition, leader_epoch: None };
         };
         let led = image
             .partition(&known.name, partition)
             .filter(|it| it.leader == Some(context.broker.options.id));
         let leader_epoch = led.map(|it| it.leader_epoch);
-        Target { name: Some(known.name.clone()), topic_id: known.id, partition, leader_epoch }
+        TargetPartition {
+            name: Some(known.name.clone()),
+            topic_id: known.id,
+            partition,
+            leader_epoch,
+        }
     }
 }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use kafka::Str;
 use kafka::messages::produce::{BatchIndexAndErrorMessage, PartitionProduceResponse};
 use metadata::TopicPartition;
-use partition_log::{AppendError, LogConfig, RecordError, Validated};
+use partition_log::{AppendError, LogConfig, RecordError, ValidatedRecords};
 use records::{BatchError, BatchHeader, Codec};
 
 use crate::blocking;
@@ -40,14 +40,15 @@ impl Validator {
         &mut self,
         records: Bytes,
         config: &LogConfig,
-    ) -> Result<Validated, AppendError> {
+    ) -> Result<ValidatedRecords, AppendError> {
         check_request_rules(&records, self.version)?;
-        let mut result = Validated::within(&records, config, self.now_ms, &mut self.inline_bytes);
+        let mut result =
+            ValidatedRecords::with_budget(&records, config, self.now_ms, &mut self.inline_bytes);
         if matches!(result, Err(AppendError::DecompressedTooLarge { .. })) {
             // The request's decompression budget is used up. Move the other connections to another
             // thread, and validate again with the topic's size limit.
             self.inline_bytes = 0;
-            result = blocking::in_place(|| Validated::new(records, config, self.now_ms));
+            result = blocking::in_place(|| ValidatedRecords::new(records, config, self.now_ms));
         }
         if let Err(AppendError::Records(errors)) = &mut result {
             errors.listed.truncate(self.record_errors.max(1));
@@ -90,8 +91,10 @@ pub(super) fn add_record_errors(
 ) {
     let ReplicaError::Append(error) = error else { return };
     let AppendError::Records(errors) = &**error else { return };
-    let messages =
-        errors.listed.iter().map(|(index, error)| (*index, message(partition, *index, *error)));
+    let messages = errors
+        .listed
+        .iter()
+        .map(|(index, error)| (*index, record_error_message(partition, *index, *error)));
     if !errors.has_invalid_timestamp {
         let first = messages.clone().take(3);
         let first: Vec<String> = first
@@ -110,7 +113,7 @@ pub(super) fn add_record_errors(
         .collect();
 }
 
-fn message(partition: &TopicPartition, index: i32, error: RecordError) -> String {
+fn record_error_message(partition: &TopicPartition, index: i32, error: RecordError) -> String {
     match error {
         RecordError::MissingKey => {
             format!(

@@ -7,7 +7,7 @@
 use kafka::ErrorCode;
 use kafka::messages::produce::ProduceRequest;
 use metadata::TopicPartition;
-use partition_log::{TransactionalWrite, Validated, VerificationGuard};
+use partition_log::{TransactionalWrite, ValidatedRecords, VerificationGuard};
 use records::BatchHeader;
 
 use super::Context;
@@ -15,7 +15,7 @@ use super::lookup::find_topic;
 use super::produce_validation::check_request_rules;
 use crate::clock::now_ms;
 use crate::replica::{ReplicaError, is_internal};
-use crate::transactions::Verification;
+use crate::transactions::ProducerToVerify;
 
 /// The first version that supports TRANSACTION_ABORTABLE.
 const ABORTABLE_VERSION: i16 = 11;
@@ -24,16 +24,16 @@ const ABORTABLE_VERSION: i16 = 11;
 const EPOCH_BUMP_VERSION: i16 = 12;
 
 #[derive(Default)]
-pub(super) struct Guards {
+pub(super) struct VerificationGuards {
     /// The verification guard or error of each partition. Empty without a transactional id.
     results: Vec<Result<Option<VerificationGuard>, ReplicaError>>,
-    producer: Option<Verification>,
+    producer: Option<ProducerToVerify>,
     /// The partitions that the coordinator must confirm, each with its index in `results`.
     unconfirmed: Vec<(usize, TopicPartition)>,
 }
 
-impl Guards {
-    pub(super) fn take(context: &Context, request: &ProduceRequest) -> Self {
+impl VerificationGuards {
+    pub(super) fn for_request(context: &Context, request: &ProduceRequest) -> Self {
         let mut guards = Self::default();
         let Some(transactional_id) = &request.transactional_id else { return guards };
         let (image, now_ms) = (context.broker.image(), now_ms());
@@ -51,7 +51,7 @@ impl Guards {
                 continue;
             };
             let BatchHeader { producer_id, producer_epoch, base_sequence, .. } = header;
-            let producer = guards.producer.get_or_insert_with(|| Verification {
+            let producer = guards.producer.get_or_insert_with(|| ProducerToVerify {
                 transactional_id: transactional_id.clone(),
                 producer_id,
                 producer_epoch,
@@ -117,8 +117,8 @@ impl Guards {
     pub(super) fn attach(
         &self,
         slot: usize,
-        records: Validated,
-    ) -> Result<Validated, ReplicaError> {
+        records: ValidatedRecords,
+    ) -> Result<ValidatedRecords, ReplicaError> {
         match self.results.get(slot) {
             Some(result) => Ok(records.with_guard(result.clone()?)),
             None if records.is_transactional() => {

@@ -28,7 +28,7 @@ pub(super) struct BatchId {
 /// The partition that a batch was sent to. Fields that this broker's metadata cannot resolve are
 /// unset.
 #[derive(Clone, Debug)]
-pub(super) struct Target {
+pub(super) struct TargetPartition {
     /// The topic name, or `None` if the request has a topic id that this broker does not know.
     pub(super) name: Option<Arc<str>>,
     /// The topic id, or nil if the request has a topic name that this broker does not know.
@@ -40,7 +40,7 @@ pub(super) struct Target {
 
 /// How to respond to a producer batch that arrives before an earlier, rejected batch is resent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Overtaking {
+pub(super) enum OutOfOrderAction {
     /// Return a retriable error, so that the client resends the rejected batch and then this one.
     Retry,
     /// Return OUT_OF_ORDER_SEQUENCE_NUMBER: the client has given up on the rejected batch, which
@@ -50,7 +50,7 @@ pub(super) enum Overtaking {
 
 #[derive(Debug, Default)]
 pub(super) struct RejectedBatches {
-    batches: BTreeMap<Key, Rejected>,
+    batches: BTreeMap<Key, RejectedBatch>,
     is_incomplete: bool,
 }
 
@@ -64,7 +64,7 @@ enum Topic {
 }
 
 #[derive(Debug)]
-struct Rejected {
+struct RejectedBatch {
     batch: BatchId,
     /// The topic id and leader epoch at the time the batch was rejected. `None` if this broker was
     /// not the leader.
@@ -93,7 +93,11 @@ impl RejectedBatches {
 
     /// The highest base sequence that the log may accept from a producer for which it has no state:
     /// the sequence of the producer's rejected batch, if there is one.
-    pub(super) fn first_sequence(&mut self, target: &Target, batch: BatchId) -> Option<i32> {
+    pub(super) fn max_initial_sequence(
+        &mut self,
+        target: &TargetPartition,
+        batch: BatchId,
+    ) -> Option<i32> {
         let key = self.key(target, batch);
         let rejected = self.batches.get(&key)?.batch;
         (rejected.producer_epoch == batch.producer_epoch).then_some(rejected.sequence)
@@ -101,37 +105,37 @@ impl RejectedBatches {
 
     /// Remembers a rejected batch that the client will resend. Only the earliest such batch is kept
     /// for each producer and partition.
-    pub(super) fn insert(&mut self, target: &Target, batch: BatchId) {
+    pub(super) fn insert(&mut self, target: &TargetPartition, batch: BatchId) {
         let key = self.key(target, batch);
         match self.batches.get(&key).map(|it| it.batch) {
             Some(known) if !batch.replaces(known) => {}
             None if self.batches.len() >= BATCHES_MAX => self.mark_incomplete(),
             _ => {
-                self.batches.insert(key, Rejected::new(target, batch));
+                self.batches.insert(key, RejectedBatch::new(target, batch));
             }
         }
     }
 
     /// Forgets the producer's rejected batch after a successful append, because from then on the
     /// log's producer state enforces the sequence order.
-    pub(super) fn appended(&mut self, target: &Target, batch: BatchId) {
+    pub(super) fn on_appended(&mut self, target: &TargetPartition, batch: BatchId) {
         self.remove_if(target, batch, |known| known.producer_epoch <= batch.producer_epoch);
     }
 
     /// Forgets a batch that was rejected with an error that clients do not retry.
-    pub(super) fn failed(&mut self, target: &Target, batch: BatchId) {
+    pub(super) fn on_fatal_error(&mut self, target: &TargetPartition, batch: BatchId) {
         self.remove_if(target, batch, |known| known == batch);
     }
 
     /// Decides how to respond to an out-of-sequence `batch`. `expected` is the next sequence number
     /// that the log accepts. Returns `None` unless the missing batch is one that was rejected on
     /// this connection.
-    pub(super) fn overtaking(
+    pub(super) fn out_of_order_action(
         &mut self,
-        target: &Target,
+        target: &TargetPartition,
         batch: BatchId,
         expected: i32,
-    ) -> Option<Overtaking> {
+    ) -> Option<OutOfOrderAction> {
         let key = self.key(target, batch);
         let rejected = self.batches.get_mut(&key)?;
         let missing = BatchId { sequence: expected, ..batch };
@@ -147,20 +151,27 @@ impl RejectedBatches {
         };
         rejected.successor = Some((sequence, retries));
         if retries < RETRIES_MAX {
-            return Some(Overtaking::Retry);
+            return Some(OutOfOrderAction::Retry);
         }
-        if rejected.leadership.is_some() && rejected.leadership == target.leadership() {
-            return Some(Overtaking::OutOfOrder);
+        if rejected.leadership.is_some()
+            && rejected.leadership == target.topic_id_and_leader_epoch()
+        {
+            return Some(OutOfOrderAction::OutOfOrder);
         }
         // Stop waiting for the rejected batch, and accept the batch that the producer keeps
         // retrying as its first. Another leader may have acknowledged the rejected batch before the
         // topic was recreated or the producer state expired. OUT_OF_ORDER_SEQUENCE_NUMBER would
         // then be fatal to librdkafka.
-        *rejected = Rejected::new(target, BatchId { sequence, ..batch });
-        Some(Overtaking::Retry)
+        *rejected = RejectedBatch::new(target, BatchId { sequence, ..batch });
+        Some(OutOfOrderAction::Retry)
     }
 
-    fn remove_if(&mut self, target: &Target, batch: BatchId, is_done: impl Fn(BatchId) -> bool) {
+    fn remove_if(
+        &mut self,
+        target: &TargetPartition,
+        batch: BatchId,
+        is_done: impl Fn(BatchId) -> bool,
+    ) {
         let key = self.key(target, batch);
         if self.batches.get(&key).is_some_and(|it| is_done(it.batch)) {
             self.batches.remove(&key);
@@ -170,7 +181,7 @@ impl RejectedBatches {
     /// Returns the map key for a batch. Topics are keyed by name, because a producer continues its
     /// sequence numbers in a recreated topic. An entry that was stored under a then unknown topic
     /// id is re-keyed once the topic name is known.
-    fn key(&mut self, target: &Target, batch: BatchId) -> Key {
+    fn key(&mut self, target: &TargetPartition, batch: BatchId) -> Key {
         let key = |topic| (batch.producer_id, target.partition, topic);
         let by_id = key(Topic::Id(target.topic_id));
         let Some(name) = &target.name else { return by_id };
@@ -193,15 +204,15 @@ impl BatchId {
     }
 }
 
-impl Target {
-    fn leadership(&self) -> Option<(Uuid, i32)> {
+impl TargetPartition {
+    fn topic_id_and_leader_epoch(&self) -> Option<(Uuid, i32)> {
         self.leader_epoch.map(|epoch| (self.topic_id, epoch))
     }
 }
 
-impl Rejected {
-    fn new(target: &Target, batch: BatchId) -> Self {
-        Self { batch, leadership: target.leadership(), successor: None }
+impl RejectedBatch {
+    fn new(target: &TargetPartition, batch: BatchId) -> Self {
+        Self { batch, leadership: target.topic_id_and_leader_epoch(), successor: None }
     }
 }
 
@@ -209,16 +220,16 @@ impl Rejected {
 mod tests {
     use super::*;
 
-    fn orders() -> Target {
+    fn orders_partition() -> TargetPartition {
         let (name, topic_id) = (Some("orders".into()), Uuid::from_u128(1));
-        Target { name, topic_id, partition: 0, leader_epoch: Some(3) }
+        TargetPartition { name, topic_id, partition: 0, leader_epoch: Some(3) }
     }
 
     fn batch(sequence: i32) -> BatchId {
         BatchId { producer_id: 7, producer_epoch: 0, sequence }
     }
 
-    fn with_rejected(target: &Target, sequence: i32) -> RejectedBatches {
+    fn with_rejected(target: &TargetPartition, sequence: i32) -> RejectedBatches {
         let mut rejected = RejectedBatches::default();
         rejected.insert(target, batch(sequence));
         rejected
@@ -227,83 +238,102 @@ mod tests {
     /// Sends the batch with sequence 1 `RETRIES_MAX` times, while sequence 0 is still missing.
     fn use_up_retries(rejected: &mut RejectedBatches) {
         for _ in 0..RETRIES_MAX {
-            assert_eq!(rejected.overtaking(&orders(), batch(1), 0), Some(Overtaking::Retry));
+            assert_eq!(
+                rejected.out_of_order_action(&orders_partition(), batch(1), 0),
+                Some(OutOfOrderAction::Retry)
+            );
         }
     }
 
     #[test]
     fn the_earliest_rejected_batch_is_remembered_until_it_is_appended() {
-        let mut rejected = with_rejected(&orders(), 5);
-        rejected.insert(&orders(), batch(6));
-        assert_eq!(rejected.first_sequence(&orders(), batch(7)), Some(5));
-        rejected.insert(&orders(), batch(4));
-        assert_eq!(rejected.first_sequence(&orders(), batch(7)), Some(4));
-        rejected.appended(&orders(), batch(4));
+        let mut rejected = with_rejected(&orders_partition(), 5);
+        rejected.insert(&orders_partition(), batch(6));
+        assert_eq!(rejected.max_initial_sequence(&orders_partition(), batch(7)), Some(5));
+        rejected.insert(&orders_partition(), batch(4));
+        assert_eq!(rejected.max_initial_sequence(&orders_partition(), batch(7)), Some(4));
+        rejected.on_appended(&orders_partition(), batch(4));
         assert!(rejected.is_empty());
     }
 
     #[test]
     fn other_producers_epochs_and_partitions_are_not_affected() {
-        let mut rejected = with_rejected(&orders(), 0);
+        let mut rejected = with_rejected(&orders_partition(), 0);
         let bumped = BatchId { producer_epoch: 1, ..batch(1) };
-        assert_eq!(rejected.first_sequence(&orders(), bumped), None);
+        assert_eq!(rejected.max_initial_sequence(&orders_partition(), bumped), None);
         let other_producer = BatchId { producer_id: 8, ..batch(1) };
-        assert_eq!(rejected.first_sequence(&orders(), other_producer), None);
-        assert_eq!(rejected.first_sequence(&Target { partition: 1, ..orders() }, batch(1)), None);
-        assert_eq!(rejected.overtaking(&orders(), batch(9), 5), None);
+        assert_eq!(rejected.max_initial_sequence(&orders_partition(), other_producer), None);
+        assert_eq!(
+            rejected.max_initial_sequence(
+                &TargetPartition { partition: 1, ..orders_partition() },
+                batch(1)
+            ),
+            None
+        );
+        assert_eq!(rejected.out_of_order_action(&orders_partition(), batch(9), 5), None);
 
-        rejected.insert(&orders(), bumped);
-        rejected.insert(&orders(), batch(0));
-        assert_eq!(rejected.first_sequence(&orders(), bumped), Some(1));
+        rejected.insert(&orders_partition(), bumped);
+        rejected.insert(&orders_partition(), batch(0));
+        assert_eq!(rejected.max_initial_sequence(&orders_partition(), bumped), Some(1));
     }
 
     #[test]
     fn a_batch_for_an_unknown_topic_is_found_once_the_topic_is_known() {
-        let by_id = Target { name: None, leader_epoch: None, ..orders() };
-        let by_name = Target { topic_id: Uuid::nil(), leader_epoch: None, ..orders() };
+        let by_id = TargetPartition { name: None, leader_epoch: None, ..orders_partition() };
+        let by_name =
+            TargetPartition { topic_id: Uuid::nil(), leader_epoch: None, ..orders_partition() };
         for unknown in [by_id, by_name] {
             let mut rejected = with_rejected(&unknown, 0);
-            rejected.insert(&orders(), batch(1));
-            assert_eq!(rejected.first_sequence(&orders(), batch(2)), Some(0));
-            rejected.appended(&orders(), batch(0));
+            rejected.insert(&orders_partition(), batch(1));
+            assert_eq!(rejected.max_initial_sequence(&orders_partition(), batch(2)), Some(0));
+            rejected.on_appended(&orders_partition(), batch(0));
             assert!(rejected.is_empty());
         }
     }
 
     #[test]
-    fn a_final_error_releases_only_the_batch_that_got_it() {
-        let mut rejected = with_rejected(&orders(), 0);
-        rejected.failed(&orders(), batch(1));
+    fn a_fatal_error_forgets_only_the_batch_that_failed() {
+        let mut rejected = with_rejected(&orders_partition(), 0);
+        rejected.on_fatal_error(&orders_partition(), batch(1));
         assert!(!rejected.is_empty());
-        rejected.failed(&orders(), batch(0));
+        rejected.on_fatal_error(&orders_partition(), batch(0));
         assert!(rejected.is_empty());
     }
 
     #[test]
-    fn only_retries_without_the_rejected_batch_end_in_a_final_error() {
-        let mut rejected = with_rejected(&orders(), 0);
+    fn only_retries_that_skip_the_rejected_batch_end_in_a_fatal_error() {
+        let mut rejected = with_rejected(&orders_partition(), 0);
         for sequence in 1..100 {
-            assert_eq!(rejected.overtaking(&orders(), batch(sequence), 0), Some(Overtaking::Retry));
+            assert_eq!(
+                rejected.out_of_order_action(&orders_partition(), batch(sequence), 0),
+                Some(OutOfOrderAction::Retry)
+            );
         }
         for _ in 0..2 {
-            rejected.insert(&orders(), batch(0));
+            rejected.insert(&orders_partition(), batch(0));
             use_up_retries(&mut rejected);
         }
-        assert_eq!(rejected.overtaking(&orders(), batch(1), 0), Some(Overtaking::OutOfOrder));
-        assert_eq!(rejected.first_sequence(&orders(), batch(1)), Some(0));
+        assert_eq!(
+            rejected.out_of_order_action(&orders_partition(), batch(1), 0),
+            Some(OutOfOrderAction::OutOfOrder)
+        );
+        assert_eq!(rejected.max_initial_sequence(&orders_partition(), batch(1)), Some(0));
     }
 
     #[test]
-    fn a_batch_that_another_leader_may_have_appended_is_given_up() {
+    fn a_batch_that_another_leader_may_have_appended_stops_blocking_later_ones() {
         for earlier in [
-            Target { leader_epoch: None, ..orders() },
-            Target { leader_epoch: Some(1), ..orders() },
-            Target { topic_id: Uuid::from_u128(2), ..orders() },
+            TargetPartition { leader_epoch: None, ..orders_partition() },
+            TargetPartition { leader_epoch: Some(1), ..orders_partition() },
+            TargetPartition { topic_id: Uuid::from_u128(2), ..orders_partition() },
         ] {
             let mut rejected = with_rejected(&earlier, 0);
             use_up_retries(&mut rejected);
-            assert_eq!(rejected.overtaking(&orders(), batch(1), 0), Some(Overtaking::Retry));
-            assert_eq!(rejected.first_sequence(&orders(), batch(2)), Some(1));
+            assert_eq!(
+                rejected.out_of_order_action(&orders_partition(), batch(1), 0),
+                Some(OutOfOrderAction::Retry)
+            );
+            assert_eq!(rejected.max_initial_sequence(&orders_partition(), batch(2)), Some(1));
         }
     }
 
@@ -311,13 +341,13 @@ mod tests {
     fn an_overflow_is_reported_and_evicts_nothing() {
         let mut rejected = RejectedBatches::default();
         for partition in 0..BATCHES_MAX as i32 {
-            rejected.insert(&Target { partition, ..orders() }, batch(0));
+            rejected.insert(&TargetPartition { partition, ..orders_partition() }, batch(0));
         }
-        rejected.insert(&orders(), batch(0));
+        rejected.insert(&orders_partition(), batch(0));
         assert!(!rejected.is_incomplete());
-        rejected.insert(&Target { partition: -1, ..orders() }, batch(0));
+        rejected.insert(&TargetPartition { partition: -1, ..orders_partition() }, batch(0));
         assert!(rejected.is_incomplete());
         assert_eq!(rejected.batches.len(), BATCHES_MAX);
-        assert_eq!(rejected.first_sequence(&orders(), batch(1)), Some(0));
+        assert_eq!(rejected.max_initial_sequence(&orders_partition(), batch(1)), Some(0));
     }
 }

@@ -6,26 +6,26 @@ use std::sync::Arc;
 
 use kafka::{Chunks, EncodeError};
 
-use super::access::{Amendment, Gate};
-use super::throttling::{Meter, Throttled};
+use super::access::{RequestAuthorizer, ResponseFilter};
+use super::throttling::{QuotaMeter, Throttled};
 use super::{Context, Reply};
-use crate::memory::Charge;
+use crate::memory::ResponseReservation;
 
 pub(super) struct Responder<M> {
     pub(super) correlation_id: i32,
     pub(super) version: i16,
-    pub(super) amendment: Option<(Amendment<M>, Context)>,
-    pub(super) meter: Option<Arc<Meter>>,
+    pub(super) response_filter: Option<(ResponseFilter<M>, Context)>,
+    pub(super) meter: Option<Arc<QuotaMeter>>,
     /// The memory reserved for the response, if the request has unusually many array elements.
-    pub(super) charge: Option<Charge>,
+    pub(super) charge: Option<ResponseReservation>,
 }
 
 impl<M: Throttled> Responder<M> {
-    pub(super) fn now(self, response: M) -> Reply {
+    pub(super) fn respond_now(self, response: M) -> Reply {
         self.encode(response).map_or_else(|error| Reply::Close(error.to_string()), Reply::Now)
     }
 
-    pub(super) fn later(self, response: impl Future<Output = M> + Send + 'static) -> Reply {
+    pub(super) fn respond_later(self, response: impl Future<Output = M> + Send + 'static) -> Reply {
         let meter = self.meter.clone();
         let frame = Box::pin(async move {
             let response = response.await;
@@ -36,9 +36,9 @@ impl<M: Throttled> Responder<M> {
         metered(Reply::Later(frame), meter)
     }
 
-    pub(super) fn amend(&mut self, mut response: M) -> M {
-        if let Some((amend, context)) = self.amendment.take()
-            && let Some(gate) = Gate::new(&context)
+    pub(super) fn apply_response_filter(&mut self, mut response: M) -> M {
+        if let Some((amend, context)) = self.response_filter.take()
+            && let Some(gate) = RequestAuthorizer::new(&context)
         {
             amend(&mut response, &gate);
         }
@@ -46,7 +46,7 @@ impl<M: Throttled> Responder<M> {
     }
 
     fn encode(mut self, response: M) -> Result<Chunks, EncodeError> {
-        let mut response = self.amend(response);
+        let mut response = self.apply_response_filter(response);
         if let Some(meter) = &self.meter {
             response.set_throttle_time_ms(meter.finish(response.record_bytes()));
         }
@@ -57,7 +57,7 @@ impl<M: Throttled> Responder<M> {
 
 /// Wraps `reply` so that the time spent polling it is charged to the client's request quota. Time
 /// spent waiting is not charged.
-pub(super) fn metered(reply: Reply, meter: Option<Arc<Meter>>) -> Reply {
+pub(super) fn metered(reply: Reply, meter: Option<Arc<QuotaMeter>>) -> Reply {
     match (reply, meter) {
         (Reply::Later(future), Some(meter)) => Reply::Later(Box::pin(timed(future, meter))),
         (Reply::Deferred(future), Some(meter)) => Reply::Deferred(Box::pin(timed(future, meter))),
@@ -65,10 +65,10 @@ pub(super) fn metered(reply: Reply, meter: Option<Arc<Meter>>) -> Reply {
     }
 }
 
-async fn timed<T>(future: impl Future<Output = T>, meter: Arc<Meter>) -> T {
+async fn timed<T>(future: impl Future<Output = T>, meter: Arc<QuotaMeter>) -> T {
     let mut future = pin!(future);
     poll_fn(|context| {
-        let _stopwatch = meter.time();
+        let _stopwatch = meter.start_stopwatch();
         future.as_mut().poll(context)
     })
     .await

@@ -62,8 +62,8 @@ pub(super) async fn alter(
     let deletions = request
         .deletions
         .iter()
-        .map(|it| (it.name.clone(), image.clone().and_then(|image| deletion(&image, it))));
-    let upsertions = request.upsertions.iter().map(|it| (it.name.clone(), upsertion(it)));
+        .map(|it| (it.name.clone(), image.clone().and_then(|image| deletion_command(&image, it))));
+    let upsertions = request.upsertions.iter().map(|it| (it.name.clone(), upsertion_command(it)));
     let (users, commands): (Vec<_>, Vec<_>) =
         by_user(deletions.chain(upsertions)).into_iter().unzip();
     let outcomes = forward_valid(&context, commands).await;
@@ -91,8 +91,11 @@ fn by_user<T>(
     users
 }
 
-fn deletion(image: &ClusterImage, request: &ScramCredentialDeletion) -> Result<Command, ApiError> {
-    let (user, mechanism) = key(&request.name, request.mechanism)?;
+fn deletion_command(
+    image: &ClusterImage,
+    request: &ScramCredentialDeletion,
+) -> Result<Command, ApiError> {
+    let (user, mechanism) = credential_key(&request.name, request.mechanism)?;
     if image.scram_credential(&user, mechanism).is_none() {
         return Err(ApiError::new(
             ErrorCode::ResourceNotFound,
@@ -102,8 +105,8 @@ fn deletion(image: &ClusterImage, request: &ScramCredentialDeletion) -> Result<C
     Ok(Command::AlterUserCredential(UserCredential { user, mechanism, credential: None }))
 }
 
-fn upsertion(request: &ScramCredentialUpsertion) -> Result<Command, ApiError> {
-    let (user, mechanism) = key(&request.name, request.mechanism)?;
+fn upsertion_command(request: &ScramCredentialUpsertion) -> Result<Command, ApiError> {
+    let (user, mechanism) = credential_key(&request.name, request.mechanism)?;
     let (salt, iterations) = (request.salt.to_vec(), request.iterations.try_into().unwrap_or(0));
     let credential = ScramCredential::from_salted_password(
         mechanism,
@@ -119,7 +122,7 @@ fn upsertion(request: &ScramCredentialUpsertion) -> Result<Command, ApiError> {
     }))
 }
 
-fn key(user: &str, mechanism: i8) -> Result<(Arc<str>, ScramMechanism), ApiError> {
+fn credential_key(user: &str, mechanism: i8) -> Result<(Arc<str>, ScramMechanism), ApiError> {
     if user.is_empty() {
         return Err(CredentialError::UserName.into());
     }

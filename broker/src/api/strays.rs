@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use config::setting;
 use kafka::ErrorCode;
-use metadata::recovery::{RestoreTopic, Step, first_epoch};
+use metadata::recovery::{RestoreTopic, Step, first_recovered_epoch};
 use metadata::{Command, ReplicaState, Uuid};
 use strays::{Report, StrayId, StraysRequest, StraysResponse};
 
@@ -32,7 +32,7 @@ async fn handle(context: &Context, request: StraysRequest) -> Result<Report, Api
         tracing::info!(target: security::AUDIT_TARGET, "{} ({}) requested to {what}", requester.principal, requester.client);
     };
     match request {
-        StraysRequest::List => return blocking(context, |it| Ok(it.report())).await,
+        StraysRequest::List => return run_blocking(context, |it| Ok(it.report())).await,
         StraysRequest::Status => return status(context).await,
         StraysRequest::Delete(stray) => {
             if !context.broker.settings.get(setting!("delete.topic.enable")) {
@@ -41,11 +41,11 @@ async fn handle(context: &Context, request: StraysRequest) -> Result<Report, Api
                 ));
             }
             audit("delete a stray");
-            blocking(context, move |it| it.delete(&stray)).await?;
+            run_blocking(context, move |it| it.delete(&stray)).await?;
         }
         StraysRequest::Resume { topic_id, partition } => {
             audit("resume a halted replica");
-            blocking(context, move |it| it.resume((topic_id, partition))).await?;
+            run_blocking(context, move |it| it.resume((topic_id, partition))).await?;
         }
         StraysRequest::Adopt { stray, topic, topic_id } => {
             metadata::control::check_topic_name(&topic)?;
@@ -54,7 +54,7 @@ async fn handle(context: &Context, request: StraysRequest) -> Result<Report, Api
                 return Err(ApiError::invalid_request("the topic id belongs to another topic"));
             }
             audit("restore a stray");
-            blocking(context, move |it| it.adopt(&stray, topic, topic_id)).await?;
+            run_blocking(context, move |it| it.adopt(&stray, topic, topic_id)).await?;
         }
         StraysRequest::Create { topic, topic_id, replicas } => {
             let image = context.broker.image();
@@ -65,13 +65,15 @@ async fn handle(context: &Context, request: StraysRequest) -> Result<Report, Api
             // Give the restored topic a high initial leader epoch. Before its metadata was lost,
             // the topic may have used leader epochs that appear in none of its logs.
             let generation = context.broker.membership.images.published().epoch.generation;
-            let epoch =
-                first_epoch(generation, Duration::from_millis(now_ms().max(0).unsigned_abs()));
-            submit(context, create(&topic, topic_id, replicas, epoch)).await?
+            let epoch = first_recovered_epoch(
+                generation,
+                Duration::from_millis(now_ms().max(0).unsigned_abs()),
+            );
+            submit(context, restore_topic_command(&topic, topic_id, replicas, epoch)).await?
         }
         StraysRequest::Replace { topic_id, partition, stray } => {
             audit("replace the log of a partition");
-            replace(context, (topic_id, partition), stray).await?;
+            replace_log(context, (topic_id, partition), stray).await?;
         }
     }
     Ok(Report::default())
@@ -79,7 +81,7 @@ async fn handle(context: &Context, request: StraysRequest) -> Result<Report, Api
 
 async fn status(context: &Context) -> Result<Report, ApiError> {
     let (image, me) = (context.broker.image(), context.broker.options.id);
-    blocking(context, move |commands| {
+    run_blocking(context, move |commands| {
         let mut report = Report { strays: Vec::new(), ..commands.report() };
         let is_stopping = image.brokers.get(&me).is_some_and(|it| it.in_controlled_shutdown);
         report.is_stopping = Some(is_stopping);
@@ -96,7 +98,7 @@ async fn status(context: &Context) -> Result<Report, ApiError> {
 
 /// Builds the command that restores a topic, with unlimited retention. The topic's configuration
 /// was lost with it, and the default retention might delete the restored records.
-fn create(topic: &str, id: Uuid, replicas: Vec<Vec<i32>>, epoch: i32) -> Command {
+fn restore_topic_command(topic: &str, id: Uuid, replicas: Vec<Vec<i32>>, epoch: i32) -> Command {
     let policy = if is_internal(topic) { "compact" } else { "delete" };
     let configs = [("cleanup.policy", policy), ("retention.ms", "-1"), ("retention.bytes", "-1")];
     let configs = BTreeMap::from(configs.map(|(key, value)| (key.to_owned(), value.to_owned())));
@@ -109,28 +111,28 @@ fn create(topic: &str, id: Uuid, replicas: Vec<Vec<i32>>, epoch: i32) -> Command
     }))
 }
 
-/// Replaces a partition's log with a stray (a log that was set aside). The swap happens when this
-/// broker applies its own election as leader, so a log never changes within a leader epoch.
-async fn replace(
+/// Replaces a partition's log with a stray. The swap happens when this broker applies its own
+/// election as leader, so a log never changes within a leader epoch.
+async fn replace_log(
     context: &Context,
     key: ReplicaKey,
     stray: Option<StrayId>,
 ) -> Result<(), ApiError> {
-    let staged = blocking(context, move |it| it.stage_replacement(key, stray)).await?;
+    let staged = run_blocking(context, move |it| it.stage_restore(key, stray)).await?;
     let ((topic_id, partition), broker) = (key, context.broker.options.id);
     submit(
         context,
         Command::ElectReplica { topic_id, partition, broker, log_epoch: staged.log_epoch },
     )
     .await?;
-    blocking(context, move |it| it.check_replacement(&staged)).await
+    run_blocking(context, move |it| it.check_restored(&staged)).await
 }
 
 async fn submit(context: &Context, command: Command) -> Result<(), ApiError> {
     forward(context, &[command], TIMEOUT).await.pop().expect("one outcome per command").map(drop)
 }
 
-async fn blocking<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     context: &Context,
     work: impl FnOnce(&StrayCommands<'_>) -> Result<T, StrayCommandError> + Send + 'static,
 ) -> Result<T, ApiError> {

@@ -65,13 +65,13 @@ fn may_have_quota(context: &Context) -> bool {
 }
 
 /// Measures one request and charges it to the client's quotas.
-pub(super) struct Meter {
+pub(super) struct QuotaMeter {
     context: Context,
     fetch_quota: Option<Quota>,
     time_quota: Option<Quota>,
 }
 
-impl Meter {
+impl QuotaMeter {
     /// Starts measuring a request, or returns `None` if no quota can apply. A Produce request is
     /// charged now, so that its throttle time delays the requests pipelined behind it.
     pub(super) fn start(context: &Context) -> Option<Self> {
@@ -90,7 +90,7 @@ impl Meter {
     }
 
     /// Starts a stopwatch that charges the elapsed time to the client's request quota when dropped.
-    pub(super) fn time(&self) -> Option<Stopwatch<'_>> {
+    pub(super) fn start_stopwatch(&self) -> Option<Stopwatch<'_>> {
         let quota = self.time_quota.as_ref()?;
         Some(Stopwatch { context: &self.context, quota, started: Instant::now() })
     }
@@ -130,7 +130,7 @@ pub(super) async fn limit_fetch(context: &Context, request: &mut FetchRequest) {
     // Delay the fetch of a new connection, so that reconnecting does not evade the throttle time.
     let debt = quota.charge(context, 0.0);
     if !debt.is_zero() && !context.caller.throttle.was_ever_muted() {
-        tokio::time::timeout(debt, context.must_stop_waiting()).await.ok();
+        tokio::time::timeout(debt, context.wait_interrupted()).await.ok();
     }
 }
 

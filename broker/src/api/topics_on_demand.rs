@@ -13,7 +13,7 @@ use super::Context;
 use super::error::ApiError;
 use crate::broker::Broker;
 use crate::control::Requester;
-use crate::transactions::{is_enabled, state_topic};
+use crate::transactions::{is_enabled, state_topic_spec};
 
 const INTERNAL_TOPIC_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -65,8 +65,8 @@ pub(super) async fn create_topics_on_demand(
 
 fn create(broker: &Broker, name: &Str) -> Command {
     let internal = match &**name {
-        OFFSETS_TOPIC => Some(broker.offsets_topic()),
-        TRANSACTION_STATE_TOPIC => Some(state_topic(&broker.settings)),
+        OFFSETS_TOPIC => Some(broker.offsets_topic_spec()),
+        TRANSACTION_STATE_TOPIC => Some(state_topic_spec(&broker.settings)),
         _ => None,
     };
     // Pass -1 for a key that this broker's configuration does not set, so that the controller's

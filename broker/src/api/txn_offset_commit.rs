@@ -1,14 +1,14 @@
 //! TxnOffsetCommit: offsets that take effect when the producer's transaction commits.
 
 use ::metadata::Uuid;
-use coordinator_state::Batch;
+use coordinator_state::BatchKind;
 use group_state::{Reply, Request, wire};
 use kafka::ErrorCode;
 use kafka::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 
 use super::Context;
-use super::groups::{expect_reply, resolve};
-use crate::transactions::Verification;
+use super::groups::{expect_reply, resolve_topic};
+use crate::transactions::ProducerToVerify;
 
 /// The first version that supports TRANSACTION_ABORTABLE.
 const ABORTABLE_FROM: i16 = 4;
@@ -21,8 +21,9 @@ pub(super) async fn txn_offset_commit(
     request: TxnOffsetCommitRequest,
 ) -> TxnOffsetCommitResponse {
     let (image, version) = (context.broker.image(), context.version);
-    let mut commit =
-        wire::txn_commit_offsets(&request, version, |name| resolve(&image, name, Uuid::nil()).ok());
+    let mut commit = wire::txn_commit_offsets(&request, version, |name| {
+        resolve_topic(&image, name, Uuid::nil()).ok()
+    });
     let has_offsets = commit.topics.iter().flat_map(|it| &it.partitions).any(|it| it.exists);
     let verified = if has_offsets {
         verify(&context, &request).await
@@ -48,12 +49,15 @@ pub(super) async fn txn_offset_commit(
 
 /// Verifies that the group's offsets partition is part of the transaction. Otherwise it would get
 /// no commit or abort marker, and the offsets would stay pending forever.
-async fn verify(context: &Context, request: &TxnOffsetCommitRequest) -> Result<Batch, ErrorCode> {
+async fn verify(
+    context: &Context,
+    request: &TxnOffsetCommitRequest,
+) -> Result<BatchKind, ErrorCode> {
     if request.group_id.is_empty() {
         return Err(ErrorCode::InvalidGroupId);
     }
     let TxnOffsetCommitRequest { producer_id, producer_epoch, .. } = *request;
-    let verification = Verification {
+    let verification = ProducerToVerify {
         transactional_id: request.transactional_id.clone(),
         producer_id,
         producer_epoch,
@@ -62,5 +66,5 @@ async fn verify(context: &Context, request: &TxnOffsetCommitRequest) -> Result<B
     };
     let guard =
         context.broker.transactions.verify_offsets(&verification, &request.group_id).await?;
-    Ok(Batch::Transactional { producer_id, producer_epoch, guard })
+    Ok(BatchKind::Transactional { producer_id, producer_epoch, guard })
 }

@@ -4,7 +4,7 @@ use kafka::messages::update_features::{FeatureUpdateKey, UpdatableFeatureResult}
 use kafka::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use metadata::Command;
 use metadata::control::UpdateFeatures;
-use metadata::features::{FIXED, FeatureUpdate, Fixed};
+use metadata::features::{FIXED, FeatureUpdate, FixedFeature};
 
 use super::Context;
 use super::error::{ApiError, error_fields};
@@ -21,7 +21,7 @@ pub(super) async fn update_features(
     context: Context,
     request: UpdateFeaturesRequest,
 ) -> UpdateFeaturesResponse {
-    let outcome = match command(&request) {
+    let outcome = match build_command(&request) {
         Ok(command) => {
             let mut outcomes =
                 forward(&context, &[command], request_timeout(request.timeout_ms)).await;
@@ -38,14 +38,14 @@ pub(super) async fn update_features(
     UpdateFeaturesResponse { error_code, error_message, results, ..Default::default() }
 }
 
-fn command(request: &UpdateFeaturesRequest) -> Result<Command, ApiError> {
+fn build_command(request: &UpdateFeaturesRequest) -> Result<Command, ApiError> {
     if request.feature_updates.len() > UPDATES_MAX {
         let reason = format!("A request can update at most {UPDATES_MAX} features.");
         return Err(ApiError::invalid_request(reason));
     }
-    let updates = request.feature_updates.iter().map(update).collect::<Result<_, _>>()?;
+    let updates = request.feature_updates.iter().map(parse_update).collect::<Result<_, _>>()?;
     Ok(Command::UpdateFeatures(UpdateFeatures {
-        updates: without_fixed(updates)?,
+        updates: without_fixed_features(updates)?,
         validate_only: request.validate_only,
         reports: Default::default(),
     }))
@@ -53,9 +53,9 @@ fn command(request: &UpdateFeaturesRequest) -> Result<Command, ApiError> {
 
 /// Drops the updates of features whose level is fixed in Janus. Fails if such an update requests a
 /// different level.
-fn without_fixed(mut updates: Vec<FeatureUpdate>) -> Result<Vec<FeatureUpdate>, ApiError> {
+fn without_fixed_features(mut updates: Vec<FeatureUpdate>) -> Result<Vec<FeatureUpdate>, ApiError> {
     let mut reasons = Vec::new();
-    for Fixed { feature, level, reason } in FIXED {
+    for FixedFeature { feature, level, reason } in FIXED {
         if updates.iter().any(|it| it.feature == feature && it.level != level) {
             reasons.push(format!("{feature} is fixed at {level}, because {reason}"));
         }
@@ -69,7 +69,7 @@ fn without_fixed(mut updates: Vec<FeatureUpdate>) -> Result<Vec<FeatureUpdate>, 
     Err(ApiError::new(kafka::ErrorCode::InvalidUpdateVersion, reason))
 }
 
-fn update(key: &FeatureUpdateKey) -> Result<FeatureUpdate, ApiError> {
+fn parse_update(key: &FeatureUpdateKey) -> Result<FeatureUpdate, ApiError> {
     if !(1..=NAME_BYTES_MAX).contains(&key.feature.len()) {
         let reason = format!("A feature name must have 1 to {NAME_BYTES_MAX} bytes.");
         return Err(ApiError::invalid_request(reason));

@@ -24,7 +24,7 @@ pub(super) async fn write_txn_markers(
         return response(&request, || ErrorCode::UnsupportedVersion);
     }
     if let Some(sender) = context.caller.broker() {
-        let led_since_ms = newest_leadership_ms(&broker.replicas, &image, &request);
+        let led_since_ms = latest_leader_since_ms(&broker.replicas, &image, &request);
         if !broker.transactions.marker_fence.admit(
             sender,
             context.caller.address,
@@ -40,7 +40,7 @@ pub(super) async fn write_txn_markers(
 
 /// Among the partitions that get a classic-protocol (pre-KIP-890) transaction marker, returns the
 /// most recent time at which this broker became a leader.
-fn newest_leadership_ms(
+fn latest_leader_since_ms(
     replicas: &Replicas,
     image: &ClusterImage,
     request: &WriteTxnMarkersRequest,

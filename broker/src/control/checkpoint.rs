@@ -18,7 +18,7 @@ use metadata::identity::frame::{self, FrameError};
 use metadata::{ClusterImage, ControllerEpoch, Offset, Record};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{Images, Published};
+use super::{ImagePublisher, PositionedImage};
 use crate::blocking;
 
 const FILE: &str = "janus-metadata-checkpoint";
@@ -33,53 +33,60 @@ const SYNC_DELAY: Duration = Duration::from_secs(1);
 /// snapshot.
 const DELTA_BYTES_MIN: usize = 64 << 10;
 
-/// One entry of the checkpoint file: the controller epoch, offset and fingerprint (hash) of a
-/// metadata image, and the records changed since the previous entry.
+/// One entry of the checkpoint file: the controller epoch, offset and fingerprint of a metadata
+/// image, and the records changed since the previous entry.
 type Entry = (ControllerEpoch, Offset, u64, Vec<Record>);
 
 /// A shared handle to the broker's metadata checkpoint files, one per log directory.
 #[derive(Clone)]
-pub struct MetadataCheckpoint(Arc<Mutex<Vec<Journal>>>);
+pub struct MetadataCheckpoint(Arc<Mutex<Vec<CheckpointWriter>>>);
 
 impl MetadataCheckpoint {
     /// Opens the checkpoint files, and returns the newest image that any of the directories holds.
-    pub fn open(directories: &[PathBuf]) -> (Self, Option<Published>) {
+    pub fn open(directories: &[PathBuf]) -> (Self, Option<PositionedImage>) {
         let (mut journals, mut found) = (Vec::new(), Vec::new());
         for directory in directories {
             let stored = read(&directory.join(FILE));
             let generation = stored.as_ref().map(|it| it.epoch.generation);
-            journals.push(Journal {
+            journals.push(CheckpointWriter {
                 directory: directory.clone(),
                 generation,
-                ..Journal::default()
+                ..CheckpointWriter::default()
             });
             found.extend(stored);
         }
-        (Self(Arc::new(Mutex::new(journals))), found.into_iter().max_by_key(Published::position))
+        (
+            Self(Arc::new(Mutex::new(journals))),
+            found.into_iter().max_by_key(PositionedImage::position),
+        )
     }
 
     /// Reads the metadata image that was saved before the most recent recovery of a lost metadata
     /// store.
-    pub fn superseded<'a>(directories: impl Iterator<Item = &'a Path>) -> Option<Published> {
-        directories.filter_map(|it| read(&it.join(PREVIOUS_FILE))).max_by_key(Published::position)
+    pub fn read_superseded<'a>(
+        directories: impl Iterator<Item = &'a Path>,
+    ) -> Option<PositionedImage> {
+        directories
+            .filter_map(|it| read(&it.join(PREVIOUS_FILE)))
+            .max_by_key(PositionedImage::position)
     }
 
     /// Stops writing the metadata checkpoint to these log directories. Blocks the calling thread.
-    pub fn leave_out(&self, directories: &[PathBuf]) {
+    pub fn exclude_directories(&self, directories: &[PathBuf]) {
         let mut journals = locks::lock(&self.0);
         journals.retain(|it| !directories.contains(&it.directory));
     }
 
     /// Writes each metadata image that the broker applies to the checkpoint files.
-    pub async fn run(self, images: Images) {
+    pub async fn run(self, images: ImagePublisher) {
         let mut changes = images.changes();
-        images.first().await;
+        images.wait_for_first().await;
         loop {
             let sync_at = Instant::now() + SYNC_DELAY;
             while Instant::now() < sync_at {
                 sleep(WRITE_DELAY).await;
                 changes.mark_unchanged();
-                if !self.update(&images, Journal::write).await {
+                if !self.update(&images, CheckpointWriter::write).await {
                     sleep(SYNC_DELAY).await;
                 }
                 timeout_at(sync_at, changes.changed()).await.ok();
@@ -91,14 +98,14 @@ impl MetadataCheckpoint {
     }
 
     /// Makes the newest image durable. Returns whether that succeeded in every directory.
-    pub async fn flush(&self, images: &Images) -> bool {
-        self.update(images, Journal::flush).await
+    pub async fn flush(&self, images: &ImagePublisher) -> bool {
+        self.update(images, CheckpointWriter::flush).await
     }
 
     async fn update(
         &self,
-        images: &Images,
-        operation: fn(&mut Journal, &Published) -> io::Result<()>,
+        images: &ImagePublisher,
+        operation: fn(&mut CheckpointWriter, &PositionedImage) -> io::Result<()>,
     ) -> bool {
         let (journals, images) = (self.0.clone(), images.clone());
         let work = move || {
@@ -116,20 +123,20 @@ impl MetadataCheckpoint {
 
 /// The writer of the metadata checkpoint file in one log directory.
 #[derive(Default)]
-struct Journal {
+struct CheckpointWriter {
     directory: PathBuf,
     /// The generation of the metadata in the file: a counter that rises with each metadata recovery
     /// and each switch between ZooKeeper and Raft.
     generation: Option<u32>,
     /// The last metadata image written. `None` if the file may end in a partial write, in which
     /// case the next write replaces the whole file.
-    written: Option<Published>,
+    written: Option<PositionedImage>,
     delta_bytes_left: usize,
     failing: bool,
 }
 
-impl Journal {
-    fn write(&mut self, newest: &Published) -> io::Result<()> {
+impl CheckpointWriter {
+    fn write(&mut self, newest: &PositionedImage) -> io::Result<()> {
         if self.written.as_ref().is_some_and(|it| it.position() == newest.position()) {
             return Ok(());
         }
@@ -139,13 +146,13 @@ impl Journal {
         // has no such list, so also treat a jump of the generation counter by more than one as a
         // recovery. A jump by one may be just a switch between ZooKeeper and Raft.
         let recovered =
-            newest.image.lineage.as_ref().map_or(0, |it| it.latest_recovery(generation));
+            newest.image.lineage.as_ref().map_or(0, |it| it.latest_recovery_generation(generation));
         if self.generation.is_some_and(|it| it < recovered || generation.saturating_sub(it) > 1) {
             (self.generation, self.written) = (None, None);
             fs::rename(self.path(), self.directory.join(PREVIOUS_FILE))?;
         }
         let base = self.written.take().filter(|it| it.epoch.generation == generation);
-        let delta = base.map(|base| entry(newest, base.image.delta(&newest.image)));
+        let delta = base.map(|base| encode_entry(newest, base.image.delta(&newest.image)));
         match delta.filter(|_| self.delta_bytes_left > 0) {
             Some(delta) => {
                 let mut file = OpenOptions::new().write(true).open(self.path())?;
@@ -159,13 +166,13 @@ impl Journal {
         Ok(())
     }
 
-    fn flush(&mut self, newest: &Published) -> io::Result<()> {
+    fn flush(&mut self, newest: &PositionedImage) -> io::Result<()> {
         self.write(newest)?;
         File::open(self.path())?.sync_data()
     }
 
-    fn replace(&mut self, newest: &Published) -> io::Result<()> {
-        let snapshot = entry(newest, newest.image.records());
+    fn replace(&mut self, newest: &PositionedImage) -> io::Result<()> {
+        let snapshot = encode_entry(newest, newest.image.records());
         atomic_file::write_private(&self.path(), &snapshot)?;
         self.delta_bytes_left = snapshot.len().max(DELTA_BYTES_MIN);
         Ok(())
@@ -186,14 +193,14 @@ impl Journal {
     }
 }
 
-fn entry(published: &Published, records: Vec<Record>) -> Vec<u8> {
-    let Published { image, epoch, offset } = published;
+fn encode_entry(published: &PositionedImage, records: Vec<Record>) -> Vec<u8> {
+    let PositionedImage { image, epoch, offset } = published;
     let entry: Entry = (*epoch, *offset, image.fingerprint.value(), records);
     frame::encode(&entry)
 }
 
 /// Reads a checkpoint file, and returns the metadata image as of its last intact entry.
-fn read(path: &Path) -> Option<Published> {
+fn read(path: &Path) -> Option<PositionedImage> {
     let mut newest = None;
     let replayed = fs::read(path).and_then(|it| replay(&it, &mut newest).map_err(io::Error::other));
     if let Some(error) = replayed.err().filter(|it| it.kind() != io::ErrorKind::NotFound) {
@@ -203,7 +210,7 @@ fn read(path: &Path) -> Option<Published> {
     newest
 }
 
-fn replay(mut bytes: &[u8], newest: &mut Option<Published>) -> Result<(), FrameError> {
+fn replay(mut bytes: &[u8], newest: &mut Option<PositionedImage>) -> Result<(), FrameError> {
     let mut image = ClusterImage::default();
     while !bytes.is_empty() {
         let ((epoch, offset, fingerprint, records), rest) = frame::decode::<Entry>(bytes)?;
@@ -211,7 +218,7 @@ fn replay(mut bytes: &[u8], newest: &mut Option<Published>) -> Result<(), FrameE
         if image.fingerprint.value() != fingerprint {
             return Err(FrameError::Corrupt);
         }
-        *newest = Some(Published { image: Arc::new(image.clone()), epoch, offset });
+        *newest = Some(PositionedImage { image: Arc::new(image.clone()), epoch, offset });
         bytes = rest;
     }
     Ok(())
@@ -224,22 +231,23 @@ mod tests {
     use super::*;
 
     /// Builds a test metadata image at `offset`, using `offset` as its partition count too.
-    fn published(generation: u32, offset: Offset) -> Published {
+    fn image_at(generation: u32, offset: Offset) -> PositionedImage {
         let partitions = (0..offset as i32).map(|it| Record::from(partition("orders", it, &[1])));
         let image = Arc::new(ClusterImage::from_records(&partitions.collect::<Vec<_>>()));
-        Published { image, epoch: ControllerEpoch { generation, term: 1 }, offset }
+        PositionedImage { image, epoch: ControllerEpoch { generation, term: 1 }, offset }
     }
 
     #[test]
     fn an_update_appends_a_delta_and_a_torn_tail_loses_only_that_delta() {
         let directory = tempfile::tempdir().unwrap();
-        let mut journal = Journal { directory: directory.path().into(), ..Journal::default() };
-        journal.write(&published(1, 50)).unwrap();
+        let mut journal =
+            CheckpointWriter { directory: directory.path().into(), ..CheckpointWriter::default() };
+        journal.write(&image_at(1, 50)).unwrap();
         let snapshot = fs::read(journal.path()).unwrap();
-        journal.write(&published(1, 51)).unwrap();
+        journal.write(&image_at(1, 51)).unwrap();
         let bytes = fs::read(journal.path()).unwrap();
         assert!(bytes.starts_with(&snapshot) && bytes.len() < snapshot.len() + 100);
-        assert_eq!(read(&journal.path()).unwrap().image, published(1, 51).image);
+        assert_eq!(read(&journal.path()).unwrap().image, image_at(1, 51).image);
         for length in snapshot.len()..bytes.len() {
             fs::write(journal.path(), &bytes[..length]).unwrap();
             assert_eq!(read(&journal.path()).unwrap().offset, 50);
@@ -249,15 +257,16 @@ mod tests {
     #[test]
     fn the_file_is_bounded_and_a_recovery_keeps_the_previous_one() {
         let directory = tempfile::tempdir().unwrap();
-        let mut journal = Journal { directory: directory.path().into(), ..Journal::default() };
-        let images = [published(1, 100), published(1, 0)];
+        let mut journal =
+            CheckpointWriter { directory: directory.path().into(), ..CheckpointWriter::default() };
+        let images = [image_at(1, 100), image_at(1, 0)];
         for (offset, image) in (1..=200).zip(images.iter().cycle()) {
-            journal.write(&Published { offset, ..image.clone() }).unwrap();
+            journal.write(&PositionedImage { offset, ..image.clone() }).unwrap();
             assert!(fs::read(journal.path()).unwrap().len() < DELTA_BYTES_MIN + 10_000);
         }
-        journal.write(&published(3, 2)).unwrap();
+        journal.write(&image_at(3, 2)).unwrap();
         assert_eq!(read(&directory.path().join(PREVIOUS_FILE)).unwrap().offset, 200);
         let directories = [directory.path().join("missing"), directory.path().into()];
-        assert_eq!(MetadataCheckpoint::open(&directories).1.unwrap().image, published(3, 2).image);
+        assert_eq!(MetadataCheckpoint::open(&directories).1.unwrap().image, image_at(3, 2).image);
     }
 }

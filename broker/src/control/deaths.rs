@@ -26,14 +26,14 @@ const LISTED_AFTER_FENCING: Duration = Duration::from_secs(3);
 
 /// Suspected and recently fenced brokers. Each entry applies to one broker epoch.
 #[derive(Debug, Default)]
-pub(super) struct Deaths {
+pub(super) struct BrokerFailures {
     /// The deadline until which responses wait for each suspected broker to be fenced.
     suspected: BTreeMap<BrokerId, (i64, Instant)>,
     /// The deadline until which responses still list each fenced broker.
     recently_fenced: BTreeMap<BrokerId, (i64, Instant)>,
 }
 
-impl Deaths {
+impl BrokerFailures {
     /// Marks broker `id` as possibly dead, because a connection to or from it broke. Metadata
     /// responses then wait briefly for it to be fenced, at most once per broker epoch.
     pub(super) fn suspect(&mut self, id: BrokerId, image: &ClusterImage, now: Instant) {
@@ -45,7 +45,7 @@ impl Deaths {
     }
 
     /// Stops treating broker `id` as possibly dead, because it has connected or reconnected.
-    pub(super) fn connected(&mut self, id: BrokerId) {
+    pub(super) fn on_connected(&mut self, id: BrokerId) {
         self.suspected.remove(&id);
     }
 
@@ -76,7 +76,11 @@ impl Deaths {
 
     /// Until when to delay a response so that the controller can fence the brokers suspected to be
     /// dead. `None` if there is no such broker to wait for.
-    pub(super) fn wait_until(&mut self, image: &ClusterImage, now: Instant) -> Option<Instant> {
+    pub(super) fn fencing_deadline(
+        &mut self,
+        image: &ClusterImage,
+        now: Instant,
+    ) -> Option<Instant> {
         self.suspected.retain(|id, (epoch, until)| {
             let broker = image.brokers.get(id);
             *until > now && broker.is_some_and(|it| it.epoch == *epoch && !it.fenced)
@@ -85,7 +89,7 @@ impl Deaths {
     }
 
     /// Whether the broker was fenced so recently that clients may still consider it alive.
-    pub(super) fn is_recent(&self, id: BrokerId, broker_epoch: i64, now: Instant) -> bool {
+    pub(super) fn is_recently_fenced(&self, id: BrokerId, broker_epoch: i64, now: Instant) -> bool {
         let recently_fenced = self.recently_fenced.get(&id);
         recently_fenced.is_some_and(|(epoch, until)| *epoch == broker_epoch && *until > now)
     }
@@ -106,41 +110,48 @@ mod tests {
     fn a_suspicion_ends_on_a_broker_change_or_a_timeout() {
         let now = Instant::now();
         let suspicious = || {
-            let mut deaths = Deaths::default();
-            deaths.suspect(1, &image(7, false), now);
-            deaths.suspect(2, &image(7, false), now);
-            deaths
+            let mut failures = BrokerFailures::default();
+            failures.suspect(1, &image(7, false), now);
+            failures.suspect(2, &image(7, false), now);
+            failures
         };
-        assert_eq!(suspicious().wait_until(&image(7, false), now), Some(now + FENCING_TIMEOUT));
-        assert_eq!(suspicious().wait_until(&image(7, true), now), None, "it is fenced");
-        assert_eq!(suspicious().wait_until(&image(8, false), now), None, "it is another process");
         assert_eq!(
-            suspicious().wait_until(&image(7, false), now + FENCING_TIMEOUT),
+            suspicious().fencing_deadline(&image(7, false), now),
+            Some(now + FENCING_TIMEOUT)
+        );
+        assert_eq!(suspicious().fencing_deadline(&image(7, true), now), None, "it is fenced");
+        assert_eq!(
+            suspicious().fencing_deadline(&image(8, false), now),
+            None,
+            "it is another process"
+        );
+        assert_eq!(
+            suspicious().fencing_deadline(&image(7, false), now + FENCING_TIMEOUT),
             None,
             "no news came"
         );
         let mut connected = suspicious();
-        connected.connected(1);
-        assert_eq!(connected.wait_until(&image(7, false), now), None, "it is there again");
+        connected.on_connected(1);
+        assert_eq!(connected.fencing_deadline(&image(7, false), now), None, "it is there again");
     }
 
     #[test]
     fn a_repeated_suspicion_does_not_extend_the_wait() {
         let now = Instant::now();
-        let mut deaths = Deaths::default();
-        deaths.suspect(1, &image(7, false), now);
-        deaths.suspect(1, &image(7, false), now + FENCING_TIMEOUT / 2);
-        assert_eq!(deaths.wait_until(&image(7, false), now), Some(now + FENCING_TIMEOUT));
+        let mut failures = BrokerFailures::default();
+        failures.suspect(1, &image(7, false), now);
+        failures.suspect(1, &image(7, false), now + FENCING_TIMEOUT / 2);
+        assert_eq!(failures.fencing_deadline(&image(7, false), now), Some(now + FENCING_TIMEOUT));
     }
 
     #[test]
     fn a_fenced_broker_stays_listed_for_a_while() {
         let now = Instant::now();
-        let mut deaths = Deaths::default();
-        deaths.on_image_change(&image(7, false), &image(7, true), now);
-        assert!(deaths.is_recent(1, 7, now));
-        assert!(!deaths.is_recent(1, 7, now + LISTED_AFTER_FENCING), "that is long ago");
-        assert!(!deaths.is_recent(1, 8, now), "that is another process");
+        let mut failures = BrokerFailures::default();
+        failures.on_image_change(&image(7, false), &image(7, true), now);
+        assert!(failures.is_recently_fenced(1, 7, now));
+        assert!(!failures.is_recently_fenced(1, 7, now + LISTED_AFTER_FENCING), "that is long ago");
+        assert!(!failures.is_recently_fenced(1, 8, now), "that is another process");
     }
 
     #[test]
@@ -152,16 +163,16 @@ mod tests {
             image.by_broker.insert(1, hosted.into_iter().collect());
             image
         };
-        let mut deaths = Deaths::default();
-        deaths.on_image_change(&hosting(7), &hosting(8), now);
-        assert!(deaths.is_recent(1, 8, now));
-        deaths.on_image_change(&hosting(8), &hosting(8), now + LISTED_AFTER_FENCING / 2);
-        assert!(!deaths.is_recent(1, 8, now + LISTED_AFTER_FENCING), "that is no news");
-        let mut started = Deaths::default();
+        let mut failures = BrokerFailures::default();
+        failures.on_image_change(&hosting(7), &hosting(8), now);
+        assert!(failures.is_recently_fenced(1, 8, now));
+        failures.on_image_change(&hosting(8), &hosting(8), now + LISTED_AFTER_FENCING / 2);
+        assert!(!failures.is_recently_fenced(1, 8, now + LISTED_AFTER_FENCING), "that is no news");
+        let mut started = BrokerFailures::default();
         started.on_image_change(&ClusterImage::default(), &hosting(7), now);
-        assert!(started.is_recent(1, 7, now), "who knows since when it is away");
-        let mut new = Deaths::default();
+        assert!(started.is_recently_fenced(1, 7, now), "who knows since when it is away");
+        let mut new = BrokerFailures::default();
         new.on_image_change(&ClusterImage::default(), &image(7, true), now);
-        assert!(!new.is_recent(1, 7, now), "nobody has used it yet");
+        assert!(!new.is_recently_fenced(1, 7, now), "nobody has used it yet");
     }
 }

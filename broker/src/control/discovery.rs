@@ -13,7 +13,7 @@ use metadata::{ClusterImage, ControllerEpoch, ControllerId};
 use tokio::task::JoinSet;
 
 use super::session::SessionOptions;
-use super::{Received, StoreRejection, epoch};
+use super::{LatestStoreConflict, ReceivedMetadata, epoch};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
 const CALL_TIMEOUT: Duration = Duration::from_millis(2_000);
@@ -70,7 +70,7 @@ impl Controllers {
     /// advertises a different address. Returns the id of the controller that does advertise
     /// `endpoint`. Returns `None` for a bootstrap address that no controller advertises, because it
     /// may lead to any controller.
-    fn expected_instead(
+    fn expected_id_on_mismatch(
         &self,
         image: &ClusterImage,
         endpoint: &str,
@@ -89,7 +89,7 @@ impl Controllers {
         let Ok((_, reply)) = &response.result else { return response };
         self.discover(&reply.members);
         let (endpoint, found) = (&response.endpoint, reply.answered_by);
-        if let Some(expected) = self.expected_instead(image, endpoint, found) {
+        if let Some(expected) = self.expected_id_on_mismatch(image, endpoint, found) {
             let problem = format!("{endpoint} leads to controller {found}, not {expected}");
             response.result = Err(QueryError::WrongNode(problem));
         }
@@ -131,7 +131,7 @@ struct QueryResponse {
 
 impl QueryResponse {
     /// The epoch of the controller that responded, if it is active.
-    fn active(&self) -> Option<ControllerEpoch> {
+    fn active_epoch(&self) -> Option<ControllerEpoch> {
         let (_, reply) = self.result.as_ref().ok()?;
         let active = reply.active_id >= 0 && reply.active_id == reply.answered_by;
         active.then(|| epoch::from_wire(reply.epoch))
@@ -187,12 +187,12 @@ async fn query(
 pub(super) async fn find_active(
     options: &SessionOptions,
     controllers: &mut Controllers,
-    received: &Received,
-    rejection: &StoreRejection,
+    received: &ReceivedMetadata,
+    rejection: &LatestStoreConflict,
     is_new: bool,
 ) -> Result<(String, ControllerClient), String> {
     let (known, newest) = (&Arc::new(received.newest().clone()), received.epoch());
-    let mark = received.mark().map(|it| frame::encode(&it)).unwrap_or_default();
+    let mark = received.summary().map(|it| frame::encode(&it)).unwrap_or_default();
     let report = Some(grpc::StoreReport { node_id: options.registration.id, mark: mark.into() });
     let mut pending = JoinSet::new();
     let mut tries: BTreeMap<String, u32> = BTreeMap::new();
@@ -230,7 +230,7 @@ pub(super) async fn find_active(
         if let Ok((client, reply)) = &response.result {
             options.offers.handle_reply(reply, client, known);
         }
-        let is_active = response.active().is_some_and(|epoch| epoch >= newest);
+        let is_active = response.active_epoch().is_some_and(|epoch| epoch >= newest);
         let mut connection = None;
         let problem = match response.result {
             Ok((client, _)) if is_active => return Ok((response.endpoint, client)),
@@ -251,7 +251,7 @@ pub(super) async fn find_active(
         }
         if rejected_by.len() == tries.len() {
             let detail = "all controllers have another cluster id or secret";
-            rejection.record_conflict(&ConflictKind::Foreign.because(detail));
+            rejection.record_conflict(&ConflictKind::Foreign.with_detail(detail));
         }
         let tried = tries.entry(response.endpoint.clone()).or_default();
         let after = if connection.is_some() && *tried < ELECTION_POLLS {
@@ -271,7 +271,7 @@ pub(super) async fn find_active(
 }
 
 /// Whether one of these controllers is active in a newer epoch than `current`.
-pub(super) async fn is_replaced(
+pub(super) async fn is_newer_controller_active(
     options: SessionOptions,
     others: BTreeSet<String>,
     current: ControllerEpoch,
@@ -279,7 +279,9 @@ pub(super) async fn is_replaced(
     let query_once = |endpoint| query(options.clone(), endpoint, None, Duration::ZERO, None);
     let mut pending: JoinSet<QueryResponse> = others.into_iter().map(query_once).collect();
     while let Some(response) = pending.join_next().await {
-        if response.is_ok_and(|response| response.active().is_some_and(|epoch| epoch > current)) {
+        if response
+            .is_ok_and(|response| response.active_epoch().is_some_and(|epoch| epoch > current))
+        {
             return true;
         }
     }
@@ -310,7 +312,8 @@ mod tests {
         controllers.discover(&[member(3, "c:3"), member(4, "")]);
         let found = controllers.endpoints(&image);
         assert_eq!(found, ["a:1", "b:2", "proxy:3"].map(String::from).into());
-        let expected = |endpoint, found| controllers.expected_instead(&image, endpoint, found);
+        let expected =
+            |endpoint, found| controllers.expected_id_on_mismatch(&image, endpoint, found);
         assert_eq!((expected("b:2", 3), expected("proxy:3", 2)), (Some(2), Some(3)));
         assert_eq!(expected("b:2", 2), None);
         assert_eq!(expected("a:1", 2), None, "a bootstrap address");

@@ -2,24 +2,24 @@
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use metadata::identity::Mark;
+use metadata::identity::SeenMetadata;
 use metadata::{Broker, BrokerId, ClusterImage, ControllerEpoch, Offset, Position};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-use super::deaths::Deaths;
+use super::deaths::BrokerFailures;
 
 /// A metadata image with its position: the controller epoch and offset, compared in that order.
 #[derive(Clone, Debug, Default)]
-pub struct Published {
+pub struct PositionedImage {
     pub image: Arc<ClusterImage>,
     pub epoch: ControllerEpoch,
     pub offset: Offset,
 }
 
-impl Published {
-    pub(super) fn mark(&self) -> Mark {
-        Mark::of(Position { epoch: self.epoch, offset: self.offset }, &self.image)
+impl PositionedImage {
+    pub(super) fn summary(&self) -> SeenMetadata {
+        SeenMetadata::of(Position { epoch: self.epoch, offset: self.offset }, &self.image)
     }
 
     pub fn position(&self) -> (ControllerEpoch, Offset) {
@@ -29,32 +29,32 @@ impl Published {
 
 /// The shared handle through which applied images are published to the rest of the broker.
 #[derive(Clone, Debug)]
-pub struct Images {
-    newest: Arc<arc_swap::ArcSwap<Published>>,
+pub struct ImagePublisher {
+    newest: Arc<arc_swap::ArcSwap<PositionedImage>>,
     changed: watch::Sender<(ControllerEpoch, Offset)>,
-    deaths: Arc<Mutex<Deaths>>,
+    deaths: Arc<Mutex<BrokerFailures>>,
 }
 
-impl Default for Images {
+impl Default for ImagePublisher {
     fn default() -> Self {
         let changed = watch::Sender::new((ControllerEpoch::default(), 0));
         Self { newest: Arc::default(), changed, deaths: Arc::default() }
     }
 }
 
-impl Images {
+impl ImagePublisher {
     /// The current image. Load it once per request to get a consistent view.
     pub fn load(&self) -> Arc<ClusterImage> {
         self.newest.load().image.clone()
     }
 
-    pub fn published(&self) -> Arc<Published> {
+    pub fn published(&self) -> Arc<PositionedImage> {
         self.newest.load_full()
     }
 
-    pub fn publish(&self, published: Published) {
+    pub fn publish(&self, published: PositionedImage) {
         let position = published.position();
-        self.deaths().on_image_change(&self.load(), &published.image, Instant::now());
+        self.broker_failures().on_image_change(&self.load(), &published.image, Instant::now());
         self.newest.store(Arc::new(published));
         self.changed.send_replace(position);
     }
@@ -64,9 +64,8 @@ impl Images {
         self.newest.load().epoch == ControllerEpoch::default()
     }
 
-    /// Waits until the first image has been published.
-    pub async fn first(&self) {
-        let none = Published::default().position();
+    pub async fn wait_for_first(&self) {
+        let none = PositionedImage::default().position();
         // Ignore the result: `self` owns the watch sender, so the channel cannot close.
         self.changed.subscribe().wait_for(|position| *position != none).await.ok();
     }
@@ -78,24 +77,24 @@ impl Images {
 
     /// Marks broker `id` as possibly dead, because a connection to it broke. The controller may be
     /// about to fence it.
-    pub fn suspect(&self, id: BrokerId) {
-        self.deaths().suspect(id, &self.load(), Instant::now());
+    pub fn suspect_broker(&self, id: BrokerId) {
+        self.broker_failures().suspect(id, &self.load(), Instant::now());
     }
 
     /// Records that the broker has connected or reconnected, so responses no longer wait for it to
     /// be fenced.
-    pub fn connected(&self, id: BrokerId) {
-        self.deaths().connected(id);
+    pub fn on_broker_connected(&self, id: BrokerId) {
+        self.broker_failures().on_connected(id);
     }
 
     /// Returns the metadata image for responses that name partition leaders. If a broker is
     /// suspected to be dead, it first waits briefly for the controller to fence that broker.
-    pub async fn settled(&self) -> Arc<ClusterImage> {
+    pub async fn load_after_pending_fencing(&self) -> Arc<ClusterImage> {
         let mut changed = self.changed.subscribe();
         loop {
             changed.mark_unchanged();
             let image = self.load();
-            let until = self.deaths().wait_until(&image, Instant::now());
+            let until = self.broker_failures().fencing_deadline(&image, Instant::now());
             let Some(until) = until else { return image };
             // Wait for a newer metadata image or the deadline. The watch channel cannot close,
             // because `self` owns its sender.
@@ -105,10 +104,11 @@ impl Images {
 
     /// Whether Metadata responses list this broker: it is unfenced, or was fenced very recently.
     pub fn is_listed(&self, broker: &Broker) -> bool {
-        !broker.fenced || self.deaths().is_recent(broker.id, broker.epoch, Instant::now())
+        !broker.fenced
+            || self.broker_failures().is_recently_fenced(broker.id, broker.epoch, Instant::now())
     }
 
-    fn deaths(&self) -> MutexGuard<'_, Deaths> {
+    fn broker_failures(&self) -> MutexGuard<'_, BrokerFailures> {
         locks::lock(&self.deaths)
     }
 

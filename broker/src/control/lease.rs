@@ -56,7 +56,7 @@ impl Lease {
     /// the lease's validity depends on that source. A new source starts out expired. Depending on
     /// an expired source expires the whole lease, because the controllers may already have fenced
     /// this broker.
-    pub fn require(&self, sources: impl IntoIterator<Item = (LeaseSource, bool)>, now_ms: i64) {
+    pub fn set_sources(&self, sources: impl IntoIterator<Item = (LeaseSource, bool)>, now_ms: i64) {
         let mut grants = self.grants();
         let before = std::mem::take(&mut *grants);
         *grants = sources
@@ -69,7 +69,7 @@ impl Lease {
         let was_valid_until_ms = self.valid_until_ms.load(Ordering::Relaxed);
         self.publish(&grants);
         if was_valid_until_ms > 0 && self.valid_until_ms.load(Ordering::Relaxed) < now_ms {
-            self.record_lapse(was_valid_until_ms.min(now_ms - 1));
+            self.record_expiration(was_valid_until_ms.min(now_ms - 1));
         }
     }
 
@@ -79,7 +79,7 @@ impl Lease {
         let mut grants = self.grants();
         let until = self.valid_until_ms.load(Ordering::Relaxed);
         if until > 0 && now_ms > until {
-            self.record_lapse(until);
+            self.record_expiration(until);
         }
         if *source == LeaseSource::Controller {
             self.session_ms.store(duration_ms, Ordering::Relaxed);
@@ -91,7 +91,7 @@ impl Lease {
     }
 
     /// Records that the lease expired at `at_ms`, unless an earlier expiration is recorded.
-    fn record_lapse(&self, at_ms: i64) {
+    fn record_expiration(&self, at_ms: i64) {
         if self.lapsed_at_ms.load(Ordering::Relaxed) == 0 {
             self.lapsed_at_ms.store(at_ms.max(1), Ordering::Relaxed);
         }
@@ -99,7 +99,7 @@ impl Lease {
 
     /// Expires the lease from `source` immediately, because that source has stopped confirming this
     /// broker's session.
-    pub fn lapse(&self, source: &LeaseSource, now_ms: i64) {
+    pub fn expire(&self, source: &LeaseSource, now_ms: i64) {
         let mut grants = self.grants();
         if let Some(it) = grants.get_mut(source) {
             it.until_ms = it.until_ms.min(now_ms - 1);
@@ -109,13 +109,13 @@ impl Lease {
 
     /// Lets an expired or suspended lease become valid again. Call it once the broker has applied
     /// all metadata up to the position in a heartbeat response.
-    pub fn caught_up(&self) {
+    pub fn on_caught_up(&self) {
         let _grants = self.grants();
         self.lapsed_at_ms.store(0, Ordering::Relaxed);
         self.suspended.store(false, Ordering::Relaxed);
     }
 
-    /// Suspends the lease until [`Lease::caught_up`]. Call it when the metadata stream ends: if the
+    /// Suspends the lease until [`Lease::on_caught_up`]. Call it when the metadata stream ends: if the
     /// controller also cannot connect to the broker's port, for example behind a failed proxy, it
     /// fences the broker before the lease expires.
     pub fn suspend(&self) {
@@ -162,29 +162,29 @@ impl Lease {
 mod tests {
     use super::*;
 
-    fn counting(sources: &[&LeaseSource]) -> Vec<(LeaseSource, bool)> {
+    fn required(sources: &[&LeaseSource]) -> Vec<(LeaseSource, bool)> {
         sources.iter().map(|source| ((*source).clone(), true)).collect()
     }
 
     #[test]
-    fn the_lease_needs_a_grant_from_every_source_that_counts() {
+    fn the_lease_needs_a_grant_from_every_required_source() {
         let lease = Lease::default();
         let (controller, ensemble) = (LeaseSource::Controller, LeaseSource::Ensemble("a:1".into()));
         lease.renew(&controller, 100, 50, 100);
         assert!(!lease.is_valid(100), "nobody said that heartbeats count");
-        lease.require(counting(&[&controller]), 100);
+        lease.set_sources(required(&[&controller]), 100);
         lease.renew(&controller, 100, 50, 100);
         assert!(lease.is_valid(150) && !lease.is_valid(151));
         lease.renew(&controller, 90, 50, 110);
         assert!(lease.is_valid(150), "an answer that comes late takes nothing back");
-        lease.lapse(&controller, 120);
+        lease.expire(&controller, 120);
         assert!(!lease.is_valid(120));
         assert_eq!(lease.valid_until_ms(), 119, "until then it was valid");
 
         // A broker that has just started needs a response from every lease source, but its lease is
-        // valid without a call to `caught_up`.
+        // valid without a call to `on_caught_up`.
         let lease = Lease::default();
-        lease.require(counting(&[&controller, &ensemble]), 100);
+        lease.set_sources(required(&[&controller, &ensemble]), 100);
         lease.renew(&controller, 100, 50, 100);
         assert!(!lease.is_valid(100), "the ensemble has not answered");
         lease.renew(&ensemble, 110, 20, 112);
@@ -192,34 +192,34 @@ mod tests {
     }
 
     #[test]
-    fn a_source_held_before_a_switch_counts_only_after_it() {
+    fn a_source_affects_the_lease_only_once_it_is_required() {
         let lease = Lease::default();
         let (controller, ensemble) = (LeaseSource::Controller, LeaseSource::Ensemble("a:1".into()));
-        lease.require([(controller.clone(), true), (ensemble.clone(), false)], 100);
+        lease.set_sources([(controller.clone(), true), (ensemble.clone(), false)], 100);
         lease.renew(&controller, 100, 50, 100);
         assert!(lease.is_valid(150), "the ensemble does not count yet");
         lease.renew(&ensemble, 110, 20, 112);
-        lease.require(counting(&[&controller, &ensemble]), 120);
+        lease.set_sources(required(&[&controller, &ensemble]), 120);
         assert!(lease.is_valid(130) && !lease.is_valid(131), "nothing was interrupted");
-        lease.require(counting(&[&controller]), 125);
+        lease.set_sources(required(&[&controller]), 125);
         assert!(lease.is_valid(150));
     }
 
     #[test]
-    fn a_source_that_begins_to_count_without_a_grant_expires_the_lease() {
+    fn requiring_a_source_without_a_valid_grant_expires_the_lease() {
         for renewed_before in [false, true] {
             let lease = Lease::default();
             let (controller, ensemble) =
                 (LeaseSource::Controller, LeaseSource::Ensemble("a:1".into()));
-            lease.require([(controller.clone(), true), (ensemble.clone(), false)], 100);
+            lease.set_sources([(controller.clone(), true), (ensemble.clone(), false)], 100);
             lease.renew(&controller, 100, 50, 100);
             if renewed_before {
                 lease.renew(&ensemble, 100, 10, 100);
             }
-            lease.require(counting(&[&controller, &ensemble]), 120);
+            lease.set_sources(required(&[&controller, &ensemble]), 120);
             lease.renew(&ensemble, 121, 20, 122);
             assert!(!lease.is_valid(122), "somebody else may lead since the switch");
-            lease.caught_up();
+            lease.on_caught_up();
             assert!(lease.is_valid(122));
         }
     }
@@ -227,12 +227,12 @@ mod tests {
     #[test]
     fn an_expired_lease_is_restored_only_after_catching_up() {
         let lease = Lease::default();
-        lease.require(counting(&[&LeaseSource::Controller]), 100);
+        lease.set_sources(required(&[&LeaseSource::Controller]), 100);
         lease.renew(&LeaseSource::Controller, 100, 50, 101);
         lease.renew(&LeaseSource::Controller, 160, 50, 161);
         assert!(!lease.is_valid(161), "somebody else may lead since 150");
         assert_eq!(lease.valid_until_ms(), 150);
-        lease.caught_up();
+        lease.on_caught_up();
         assert!(lease.is_valid(210) && !lease.is_valid(211));
     }
 }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
 use super::{
-    Controller, Controllers, Images, Intent, Lease, Received, Session, SessionOptions,
-    StoreRejection, Update, Znodes,
+    Controller, Controllers, ImagePublisher, LatestStoreConflict, Lease, ReceivedMetadata,
+    RequestedState, Session, SessionOptions, Update, Znodes,
 };
 use crate::clock::monotonic_ms;
 
@@ -18,23 +18,23 @@ pub(super) const UPDATES_MAX: usize = 16;
 
 #[derive(Clone)]
 pub struct Membership {
-    pub images: Images,
+    pub images: ImagePublisher,
     pub controller: Controller,
     pub lease: Arc<Lease>,
     /// The epoch of this broker's registration; -1 before the first.
     pub broker_epoch: watch::Receiver<i64>,
     /// The state that the broker requests in its heartbeats.
-    pub intent: watch::Sender<Intent>,
+    pub intent: watch::Sender<RequestedState>,
     /// Becomes true once the controller approves the controlled shutdown.
     pub may_shutdown: watch::Receiver<bool>,
     pub znodes: Arc<Znodes>,
-    pub rejection: StoreRejection,
+    pub rejection: LatestStoreConflict,
 }
 
 impl Membership {
     /// Whether this broker has requested a controlled shutdown.
     pub fn is_leaving(&self) -> bool {
-        *self.intent.borrow() == Intent::ShutDown
+        *self.intent.borrow() == RequestedState::ShutDown
     }
 
     /// Creates the membership handles. Also returns the controller session, which the caller must
@@ -45,14 +45,14 @@ impl Membership {
         controllers: Controllers,
         lease_addresses: BTreeMap<String, String>,
         lease_security: metadata_zookeeper::Security,
-        received: Received,
+        received: ReceivedMetadata,
     ) -> (Self, Session, mpsc::Receiver<Update>) {
-        let images = Images::default();
+        let images = ImagePublisher::default();
         let lease = Arc::new(Lease::default());
         let znodes = Arc::new(Znodes::new(lease_addresses, lease_security));
         let (active, active_controller) = watch::channel(None);
         let (broker_epoch, known_epoch) = watch::channel(-1);
-        let (intent, wanted_intent) = watch::channel(Intent::StayFenced);
+        let (intent, wanted_intent) = watch::channel(RequestedState::StayFenced);
         let (shutdown, may_shutdown) = watch::channel(false);
         let (updates, received_updates) = mpsc::channel(UPDATES_MAX);
         let membership = Self {
@@ -68,7 +68,7 @@ impl Membership {
             intent,
             may_shutdown,
             znodes: znodes.clone(),
-            rejection: StoreRejection::default(),
+            rejection: LatestStoreConflict::default(),
         };
         let session = Session {
             options,
@@ -93,7 +93,7 @@ impl Membership {
     }
 
     /// The time until this broker's lease expires unless it is renewed; zero if it has expired.
-    pub fn lease_left(&self) -> Duration {
+    pub fn lease_time_left(&self) -> Duration {
         let left_ms = self.lease.valid_until_ms() + 1 - monotonic_ms();
         Duration::from_millis(left_ms.max(0) as u64)
     }

@@ -32,12 +32,12 @@ mod znodes;
 
 pub use checkpoint::MetadataCheckpoint;
 pub use discovery::Controllers;
-pub use images::{Images, Published};
+pub use images::{ImagePublisher, PositionedImage};
 pub use lease::Lease;
 pub use membership::Membership;
-pub use offer::OfferRequest;
-pub use received::{Received, Update};
-pub use rejection::StoreRejection;
-pub use session::{Intent, Registration, Session, SessionError, SessionOptions};
+pub use offer::MetadataCopyRequest;
+pub use received::{ReceivedMetadata, Update};
+pub use rejection::LatestStoreConflict;
+pub use session::{Registration, RequestedState, Session, SessionError, SessionOptions};
 pub use submit::{COMMANDS_PER_CALL, Controller, Requester, SubmitError};
 pub use znodes::Znodes;

@@ -7,27 +7,27 @@ use std::sync::Arc;
 use grpc::client::ControllerClient;
 use tokio::sync::watch;
 
-use super::{Published, epoch};
+use super::{PositionedImage, epoch};
 
 /// A controller's request for this broker's copy of the cluster metadata, used to recover a lost
 /// metadata store.
 #[derive(Clone)]
-pub struct OfferRequest {
+pub struct MetadataCopyRequest {
     /// The id of the controller's attempt to collect the brokers' copies of the cluster metadata
     /// for a recovery. `None` for controllers of earlier releases, which send no id.
     pub collection: Option<u64>,
     pub client: ControllerClient,
     /// The newest cluster metadata that this broker has: from a controller, or from its checkpoint.
-    pub known: Arc<Published>,
+    pub known: Arc<PositionedImage>,
 }
 
 /// The latest controller request for this broker's copy of the cluster metadata. Older requests are
 /// dropped, because a controller repeats its request in every DescribeQuorum response.
 #[derive(Clone, Default)]
-pub struct Offers(watch::Sender<Option<OfferRequest>>);
+pub struct MetadataCopyRequests(watch::Sender<Option<MetadataCopyRequest>>);
 
-impl Offers {
-    pub fn subscribe(&self) -> watch::Receiver<Option<OfferRequest>> {
+impl MetadataCopyRequests {
+    pub fn subscribe(&self) -> watch::Receiver<Option<MetadataCopyRequest>> {
         self.0.subscribe()
     }
 
@@ -35,9 +35,9 @@ impl Offers {
         &self,
         collection: Option<u64>,
         client: &ControllerClient,
-        known: &Arc<Published>,
+        known: &Arc<PositionedImage>,
     ) {
-        self.0.send_replace(Some(OfferRequest {
+        self.0.send_replace(Some(MetadataCopyRequest {
             collection,
             client: client.clone(),
             known: known.clone(),
@@ -50,7 +50,7 @@ impl Offers {
         &self,
         reply: &grpc::DescribeQuorumReply,
         client: &ControllerClient,
-        known: &Arc<Published>,
+        known: &Arc<PositionedImage>,
     ) {
         let beyond = reply.collects_beyond.map(|it| (epoch::from_wire(it.epoch), it.offset));
         if reply.collection.is_some() || beyond.is_some_and(|it| it < known.position()) {

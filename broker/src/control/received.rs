@@ -8,16 +8,16 @@
 use std::sync::Arc;
 
 use metadata::codec::{self, DecodeError};
-use metadata::identity::{self, Conflict, Mark, StoreState};
+use metadata::identity::{self, Conflict, SeenMetadata, StoreState};
 use metadata::{ClusterImage, ControllerEpoch, DeletionProof, Offset, Position, Record};
 
-use super::{Published, epoch};
+use super::{PositionedImage, epoch};
 
 /// One metadata update: the new image and the records that produce it. The image is published to
 /// request handlers only after the broker has applied it to its replicas.
 #[derive(Debug)]
 pub struct Update {
-    pub published: Published,
+    pub published: PositionedImage,
     pub records: Vec<Record>,
     /// Whether this update is a delta from the previous update on the same metadata stream. If so,
     /// `records` are exactly the changes that the controller made in between.
@@ -44,22 +44,22 @@ pub enum StreamError {
 
 /// Tracks the metadata that this broker has received from the controllers, across failovers.
 #[derive(Debug, Default)]
-pub struct Received {
-    newest: Published,
+pub struct ReceivedMetadata {
+    newest: PositionedImage,
     /// The metadata image that was read from disk at startup. Dropped when the first update arrives
     /// from a controller.
-    stored: Option<Published>,
+    stored: Option<PositionedImage>,
     /// A summary of the metadata that this broker has already seen. A stream's first update is
     /// checked against it, to detect a metadata store that lost data. `None` after that check.
-    unchecked: Option<Mark>,
+    unchecked: Option<SeenMetadata>,
     fingerprint_check: FingerprintCheck,
     /// Whether the newest update came from the current stream.
     is_streaming: bool,
     chunks: Chunks,
 }
 
-/// Whether this broker's metadata image had the same fingerprint (hash) as the controller's, when
-/// they were last compared.
+/// Whether this broker's metadata image had the same fingerprint as the controller's, when they
+/// were last compared.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum FingerprintCheck {
     #[default]
@@ -79,16 +79,20 @@ struct Chunks {
     records: Vec<Record>,
 }
 
-impl Received {
+impl ReceivedMetadata {
     /// Creates the initial state from the broker's metadata checkpoint `stored`. Without a
     /// checkpoint it uses `logs`, a summary of the directory ids and topic ids on the broker's
     /// disks.
-    pub fn resume(stored: Option<Published>, logs: Option<Mark>) -> Self {
-        Self { unchecked: stored.as_ref().map(Published::mark).or(logs), stored, ..Self::default() }
+    pub fn resume(stored: Option<PositionedImage>, logs: Option<SeenMetadata>) -> Self {
+        Self {
+            unchecked: stored.as_ref().map(PositionedImage::summary).or(logs),
+            stored,
+            ..Self::default()
+        }
     }
 
     /// The newest metadata that this broker has, in memory or on disk.
-    pub fn newest(&self) -> &Published {
+    pub fn newest(&self) -> &PositionedImage {
         self.stored.as_ref().unwrap_or(&self.newest)
     }
 
@@ -99,14 +103,14 @@ impl Received {
 
     /// Summarizes the metadata that this broker has seen, for detecting a metadata store that has
     /// lost some of it. `None` for a new broker.
-    pub fn mark(&self) -> Option<Mark> {
+    pub fn summary(&self) -> Option<SeenMetadata> {
         let has_image = self.newest.image.cluster_id.is_some();
-        has_image.then(|| self.newest.mark()).or_else(|| self.unchecked.clone())
+        has_image.then(|| self.newest.summary()).or_else(|| self.unchecked.clone())
     }
 
     /// The controller epoch and metadata offset from which to resume the metadata stream. Zero if
     /// the broker needs a full snapshot.
-    pub fn known(&self) -> (ControllerEpoch, Offset) {
+    pub fn resume_position(&self) -> (ControllerEpoch, Offset) {
         match self.fingerprint_check {
             FingerprintCheck::Diverged => Default::default(),
             FingerprintCheck::Same | FingerprintCheck::Incomparable(_) => self.newest.position(),
@@ -119,14 +123,17 @@ impl Received {
     }
 
     /// Starts a new stream, and discards the incomplete update of the previous one.
-    pub fn begin(&mut self) {
+    pub fn begin_stream(&mut self) {
         self.chunks = Chunks::default();
         self.is_streaming = false;
-        self.unchecked = self.mark();
+        self.unchecked = self.summary();
     }
 
     /// Buffers one chunk of the metadata stream. Returns the assembled update after its last chunk.
-    pub fn take(&mut self, batch: grpc::MetadataBatch) -> Result<Option<Update>, StreamError> {
+    pub fn push_chunk(
+        &mut self,
+        batch: grpc::MetadataBatch,
+    ) -> Result<Option<Update>, StreamError> {
         self.chunks.full |= batch.full;
         self.chunks.records.extend(codec::decode_records(&batch.records)?);
         if !batch.last {
@@ -164,13 +171,12 @@ impl Received {
         }
         (self.stored, self.unchecked) = (None, None);
         let records = if full { known.delta(&image) } else { records };
-        self.newest = Published { image: Arc::new(image), epoch, offset };
+        self.newest = PositionedImage { image: Arc::new(image), epoch, offset };
         self.is_streaming = true;
         Ok(Some(Update { published: self.newest.clone(), records, incremental, deletion_proofs }))
     }
 
-    /// Handles a metadata image whose fingerprint (hash) differs from the one that the controller
-    /// sent.
+    /// Handles a metadata image whose fingerprint differs from the one that the controller sent.
     fn handle_mismatch(
         &mut self,
         full: bool,
@@ -210,7 +216,7 @@ mod tests {
 
     const EPOCH: ControllerEpoch = ControllerEpoch { generation: 1, term: 7 };
 
-    fn created(topic: &str) -> Record {
+    fn topic_record(topic: &str) -> Record {
         Record::from(partition(topic, 0, &[1, 2, 3]))
     }
 
@@ -235,84 +241,88 @@ mod tests {
 
     #[test]
     fn an_incomplete_delta_is_detected_and_a_full_snapshot_is_requested() {
-        let [a, b, c] = ["a", "b", "c"].map(created);
-        let mut received = Received::default();
+        let [a, b, c] = ["a", "b", "c"].map(topic_record);
+        let mut received = ReceivedMetadata::default();
         let all = [a.clone()];
-        let update = received.take(batch(1, true, &all, &all)).unwrap().unwrap();
+        let update = received.push_chunk(batch(1, true, &all, &all)).unwrap().unwrap();
         assert_eq!(update.records, all);
-        assert_eq!(received.known(), (EPOCH, 1));
+        assert_eq!(received.resume_position(), (EPOCH, 1));
 
         // Send a delta that lacks topic c, although the controller has created both b and c.
         let all = [a, b.clone(), c.clone()];
-        let error = received.take(batch(2, false, &all[1..2], &all)).unwrap_err();
+        let error = received.push_chunk(batch(2, false, &all[1..2], &all)).unwrap_err();
         assert!(matches!(error, StreamError::Diverged { offset: 2, .. }), "{error}");
-        assert_eq!(received.known(), (ControllerEpoch::default(), 0), "all is asked for");
+        assert_eq!(received.resume_position(), (ControllerEpoch::default(), 0), "all is asked for");
         assert_eq!(received.epoch(), EPOCH, "an older controller is still an older one");
 
-        let update = received.take(batch(2, true, &all, &all)).unwrap().unwrap();
+        let update = received.push_chunk(batch(2, true, &all, &all)).unwrap().unwrap();
         assert_eq!(update.records, [b, c], "what this broker did not have");
         assert_eq!(update.published.image.partitions.len(), 3);
-        assert_eq!(received.known(), (EPOCH, 2));
+        assert_eq!(received.resume_position(), (EPOCH, 2));
     }
 
     #[test]
     fn a_mismatching_full_snapshot_is_accepted_and_disables_fingerprint_checks() {
-        let [a, b] = ["a", "b"].map(created);
-        let mut received = Received::default();
+        let [a, b] = ["a", "b"].map(topic_record);
+        let mut received = ReceivedMetadata::default();
         let other = |batch| grpc::MetadataBatch { fingerprint: Some(1), ..batch };
         let all = [a, b.clone()];
-        assert!(received.take(other(batch(1, true, &all[..1], &[]))).unwrap().is_some());
-        let update = received.take(other(batch(2, false, &[b], &[]))).unwrap().unwrap();
+        assert!(received.push_chunk(other(batch(1, true, &all[..1], &[]))).unwrap().is_some());
+        let update = received.push_chunk(other(batch(2, false, &[b], &[]))).unwrap().unwrap();
         assert_eq!(update.published.image.partitions.len(), 2);
-        assert_eq!(received.known(), (EPOCH, 2));
+        assert_eq!(received.resume_position(), (EPOCH, 2));
 
         // In a new controller epoch, a fingerprint mismatch triggers a full snapshot again.
         let next = |batch| grpc::MetadataBatch {
             epoch: Some(grpc::Epoch { generation: 1, term: 8 }),
             ..batch
         };
-        assert!(received.take(next(other(batch(3, false, &[], &[])))).is_err());
-        assert_eq!(received.known().1, 0);
-        assert!(received.take(next(batch(3, true, &all, &all))).unwrap().is_some());
-        assert!(received.take(next(other(batch(4, false, &[], &[])))).is_err(), "compared again");
+        assert!(received.push_chunk(next(other(batch(3, false, &[], &[])))).is_err());
+        assert_eq!(received.resume_position().1, 0);
+        assert!(received.push_chunk(next(batch(3, true, &all, &all))).unwrap().is_some());
+        assert!(
+            received.push_chunk(next(other(batch(4, false, &[], &[])))).is_err(),
+            "compared again"
+        );
     }
 
     #[test]
     fn the_first_update_of_a_stream_is_not_incremental() {
-        let mut received = Received::default();
+        let mut received = ReceivedMetadata::default();
         for (offset, begins) in [(1, true), (2, false), (3, true), (4, false)] {
             if begins {
-                received.begin();
+                received.begin_stream();
             }
-            let update = received.take(batch(offset, offset == 1, &[], &[])).unwrap().unwrap();
+            let update =
+                received.push_chunk(batch(offset, offset == 1, &[], &[])).unwrap().unwrap();
             assert_eq!(update.incremental, !begins);
         }
     }
 
     #[test]
     fn an_update_without_a_fingerprint_is_accepted() {
-        let mut received = Received::default();
-        let all = ["a", "b"].map(created);
-        assert!(received.take(batch(1, true, &all[..1], &all[..1])).unwrap().is_some());
+        let mut received = ReceivedMetadata::default();
+        let all = ["a", "b"].map(topic_record);
+        assert!(received.push_chunk(batch(1, true, &all[..1], &all[..1])).unwrap().is_some());
         let without_fingerprint =
             grpc::MetadataBatch { fingerprint: None, ..batch(2, false, &all[1..], &[]) };
-        let update = received.take(without_fingerprint).unwrap().unwrap();
+        let update = received.push_chunk(without_fingerprint).unwrap().unwrap();
         assert_eq!(update.published.image.partitions.len(), 2);
     }
 
     #[test]
     fn chunks_form_one_update_and_stale_updates_are_ignored() {
-        let [a, b, c] = ["a", "b", "c"].map(created);
-        let mut received = Received::default();
+        let [a, b, c] = ["a", "b", "c"].map(topic_record);
+        let mut received = ReceivedMetadata::default();
         let chunk = |record| grpc::MetadataBatch { last: false, ..batch(5, true, &[record], &[]) };
-        assert!(received.take(chunk(c)).unwrap().is_none());
+        assert!(received.push_chunk(chunk(c)).unwrap().is_none());
         // Simulate a reconnect, which must discard the chunk received so far.
-        received.begin();
+        received.begin_stream();
         let all = [a.clone(), b];
-        assert!(received.take(chunk(a)).unwrap().is_none());
-        let update = received.take(batch(5, false, &all[1..], &all)).unwrap().unwrap();
+        assert!(received.push_chunk(chunk(a)).unwrap().is_none());
+        let update = received.push_chunk(batch(5, false, &all[1..], &all)).unwrap().unwrap();
         assert_eq!(update.records, all);
-        assert!(received.take(batch(4, true, &[], &[])).unwrap().is_none());
-        assert_eq!(received.known(), (EPOCH, 5));
+        assert!(received.push_chunk(batch(4, true, &[], &[])).unwrap().is_none());
+        assert_eq!(received.resume_position(), (EPOCH, 5));
     }
 }

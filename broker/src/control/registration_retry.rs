@@ -18,7 +18,12 @@ pub(super) struct RegistrationRetry {
 
 impl RegistrationRetry {
     /// Logs a rejected broker registration, with a rate limit. Returns whether to try again.
-    pub(super) fn rejected(&mut self, error: &ControlError, now_ms: i64, timeout_ms: i64) -> bool {
+    pub(super) fn on_rejection(
+        &mut self,
+        error: &ControlError,
+        now_ms: i64,
+        timeout_ms: i64,
+    ) -> bool {
         if self.last_ms.replace(now_ms).is_none_or(|last_ms| now_ms - last_ms > PAUSE_MS_MAX) {
             (self.first_ms, self.next_log_ms) = (now_ms, now_ms);
         }
@@ -39,11 +44,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn time_without_a_controller_does_not_count() {
+    fn time_without_a_controller_does_not_count_toward_the_timeout() {
         let mut retry = RegistrationRetry::default();
         let error = ControlError::DuplicateBrokerRegistration(1);
         let retries =
-            [0, 4, 60, 64, 68].map(|seconds| retry.rejected(&error, seconds * 1000, 8000));
+            [0, 4, 60, 64, 68].map(|seconds| retry.on_rejection(&error, seconds * 1000, 8000));
         assert_eq!(retries, [true, true, true, true, false]);
     }
 }

@@ -8,14 +8,14 @@ use tokio::sync::watch;
 /// The latest report that the metadata store conflicts with metadata seen earlier, for example
 /// after losing data. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct StoreRejection(watch::Sender<Option<DescribeQuorumReply>>);
+pub struct LatestStoreConflict(watch::Sender<Option<DescribeQuorumReply>>);
 
-impl StoreRejection {
+impl LatestStoreConflict {
     /// Saves a controller's response if it reports that the metadata store conflicts with metadata
     /// seen earlier.
     pub(super) fn record_reply(&self, reply: &DescribeQuorumReply) {
         if let Some(conflict) = &reply.store_conflict
-            && self.0.send_replace(Some(without_standby_contacts(reply.clone()))).is_none()
+            && self.0.send_replace(Some(without_standby_fetch_times(reply.clone()))).is_none()
         {
             tracing::error!("{}; this broker keeps its logs and metadata", conflict.message);
         }
@@ -50,7 +50,7 @@ impl StoreRejection {
 
     /// Waits until a controller reports that it has stopped serving brokers, because its metadata
     /// store conflicts with metadata seen earlier.
-    pub async fn halted(&self) {
+    pub async fn wait_for_controller_halt(&self) {
         let is_halted = |reply: &Option<DescribeQuorumReply>| {
             reply.iter().flat_map(|it| &it.store_conflict).any(|it| it.halted)
         };
@@ -61,7 +61,7 @@ impl StoreRejection {
 
 /// Clears the last-fetch timestamps in a standby controller's DescribeQuorum response. A standby
 /// reports only its own timestamp, which would make all other voters look unreachable.
-fn without_standby_contacts(mut reply: DescribeQuorumReply) -> DescribeQuorumReply {
+fn without_standby_fetch_times(mut reply: DescribeQuorumReply) -> DescribeQuorumReply {
     if reply.members.iter().filter(|it| it.last_fetch_timestamp_ms >= 0).count() == 1 {
         reply.members.iter_mut().for_each(|it| it.last_fetch_timestamp_ms = -1);
     }

@@ -19,10 +19,10 @@ use tokio_stream::StreamExt;
 
 use super::discovery::{self, Controllers};
 use super::lease::LeaseSource;
-use super::offer::Offers;
-use super::received::{Received, StreamError, Update};
+use super::offer::MetadataCopyRequests;
+use super::received::{ReceivedMetadata, StreamError, Update};
 use super::registration_retry::RegistrationRetry;
-use super::{Images, Lease, StoreRejection, Znodes, epoch};
+use super::{ImagePublisher, LatestStoreConflict, Lease, Znodes, epoch};
 use crate::clock::monotonic_ms;
 
 const CALL_TIMEOUT: Duration = Duration::from_millis(2_000);
@@ -55,7 +55,7 @@ pub struct SessionOptions {
     pub registration: Registration,
     /// How long to retry a rejected registration (`initial.broker.registration.timeout.ms`).
     pub registration_timeout_ms: i64,
-    pub offers: Offers,
+    pub offers: MetadataCopyRequests,
     pub usage_requests: watch::Sender<grpc::UsageRequest>,
 }
 
@@ -75,7 +75,7 @@ pub enum SessionError {
 /// The state that the broker requests in every heartbeat. A change triggers a heartbeat
 /// immediately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Intent {
+pub enum RequestedState {
     /// The broker is recovering or a disk has failed, so it stays registered but fenced.
     StayFenced,
     /// A disk is full. The broker asks to be fenced, unless it is the only possible leader of a
@@ -90,12 +90,12 @@ pub struct Session {
     pub controllers: Controllers,
     /// The metadata images that this broker has applied. Heartbeats report the position of the
     /// latest one.
-    pub images: Images,
-    pub received: Received,
-    pub rejection: StoreRejection,
+    pub images: ImagePublisher,
+    pub received: ReceivedMetadata,
+    pub rejection: LatestStoreConflict,
     pub lease: Arc<Lease>,
     pub znodes: Arc<Znodes>,
-    pub intent: watch::Receiver<Intent>,
+    pub intent: watch::Receiver<RequestedState>,
     /// Publishes the gRPC client of the active controller. [`super::Controller`] uses it to forward
     /// this broker's metadata changes.
     pub active: watch::Sender<Option<ControllerClient>>,
@@ -126,9 +126,8 @@ enum Event {
     },
 }
 
-/// Why a connection to the active controller ended.
 #[derive(Debug, thiserror::Error)]
-enum Disconnect {
+enum DisconnectReason {
     #[error("{0}")]
     Status(Box<tonic::Status>),
     #[error("the stream ended")]
@@ -149,7 +148,7 @@ enum Disconnect {
     Stopping,
 }
 
-impl From<tonic::Status> for Disconnect {
+impl From<tonic::Status> for DisconnectReason {
     fn from(status: tonic::Status) -> Self {
         Self::Status(Box::new(status))
     }
@@ -179,33 +178,41 @@ impl Session {
             let reason = self.run_connection(&endpoint, client, &mut waiting).await;
             self.lease.suspend();
             let served = self.active.send_replace(None).is_some();
-            if self.updates.is_closed() || matches!(reason, Disconnect::Stopping) {
+            if self.updates.is_closed() || matches!(reason, DisconnectReason::Stopping) {
                 return Ok(());
             }
             if served {
                 let reason = match &reason {
-                    Disconnect::Status(_) => "the connection failed".into(),
+                    DisconnectReason::Status(_) => "the connection failed".into(),
                     reason => reason.to_string(),
                 };
                 recorder::record(recorder::Event::ControllerDisconnected { reason });
             }
             match &reason {
-                Disconnect::RegistrationRejected(error) => {
-                    if !retry.rejected(error, monotonic_ms(), self.options.registration_timeout_ms)
-                    {
+                DisconnectReason::RegistrationRejected(error) => {
+                    if !retry.on_rejection(
+                        error,
+                        monotonic_ms(),
+                        self.options.registration_timeout_ms,
+                    ) {
                         return Err(SessionError::Rejected(error.clone()));
                     }
                 }
-                Disconnect::Stream(StreamError::Rejected(conflict)) => {
+                DisconnectReason::Stream(StreamError::Rejected(conflict)) => {
                     self.rejection.record_conflict(conflict);
                     tokio::time::sleep(REJECTED_BACKOFF).await;
                 }
-                Disconnect::Stream(_) => {
+                DisconnectReason::Stream(_) => {
                     tracing::error!("disconnected from controller {endpoint}: {reason}")
                 }
                 _ => tracing::info!("disconnected from controller {endpoint}: {reason}"),
             }
-            if served && !matches!(reason, Disconnect::Stream(_) | Disconnect::StaleBrokerEpoch) {
+            if served
+                && !matches!(
+                    reason,
+                    DisconnectReason::Stream(_) | DisconnectReason::StaleBrokerEpoch
+                )
+            {
                 failures = 0;
             } else {
                 // Back off, because the next attempt may fail just as quickly.
@@ -221,7 +228,7 @@ impl Session {
         endpoint: &str,
         mut client: ControllerClient,
         waiting: &mut Option<Update>,
-    ) -> Disconnect {
+    ) -> DisconnectReason {
         match self.try_run_connection(endpoint, &mut client, waiting).await {
             Err(reason) => reason,
             Ok(never) => match never {},
@@ -233,9 +240,9 @@ impl Session {
         endpoint: &str,
         client: &mut ControllerClient,
         waiting: &mut Option<Update>,
-    ) -> Result<std::convert::Infallible, Disconnect> {
+    ) -> Result<std::convert::Infallible, DisconnectReason> {
         let broker_epoch = self.register(client).await?;
-        let (image_epoch, image_offset) = self.received.known();
+        let (image_epoch, image_offset) = self.received.resume_position();
         let watch = grpc::WatchRequest {
             cluster_id: self.options.cluster_id.to_string(),
             broker_id: self.options.registration.id,
@@ -250,7 +257,7 @@ impl Session {
         recorder::record(recorder::Event::ControllerConnected);
         self.active.send_replace(Some(client.clone()));
 
-        self.received.begin();
+        self.received.begin_stream();
         let mut leases = grpc::Leases::default();
         let mut in_flight = JoinSet::new();
         let mut failover_checks = JoinSet::new();
@@ -263,7 +270,7 @@ impl Session {
                 batch = stream.next(), if waiting.is_none() => Event::Batch(batch),
                 permit = updates.reserve(), if waiting.is_some() => match permit {
                     Ok(_) => Event::QueueReady,
-                    Err(_) => return Err(Disconnect::Stopping),
+                    Err(_) => return Err(DisconnectReason::Stopping),
                 },
                 Ok(()) = applied.changed() => Event::Applied,
                 Some(Ok((sent_ms, reply))) = in_flight.join_next() => {
@@ -277,29 +284,31 @@ impl Session {
                 Ok(()) = self.intent.changed() => Event::IntentChanged,
             };
             match event {
-                Event::Batch(None) => return Err(Disconnect::EndOfStream),
+                Event::Batch(None) => return Err(DisconnectReason::EndOfStream),
                 Event::Batch(Some(Err(status))) => return Err(status.into()),
                 Event::Batch(Some(Ok(batch))) => {
                     if batch.not_active.is_some() {
-                        return Err(Disconnect::NotActive);
+                        return Err(DisconnectReason::NotActive);
                     }
                     let changed = batch.leases.clone().filter(|it| *it != leases);
-                    *waiting = self.received.take(batch)?;
+                    *waiting = self.received.push_chunk(batch)?;
                     if waiting.is_some() {
                         self.rejection.clear();
                     }
                     if let Some(changed) = changed {
                         leases = changed;
-                        self.hold(&leases);
+                        self.switch_leases(&leases);
                     }
                 }
                 Event::QueueReady => {
                     let update = waiting.take().expect("there is room for what waits");
-                    self.updates.try_send(update).map_err(|_| Disconnect::Stopping)?;
+                    self.updates.try_send(update).map_err(|_| DisconnectReason::Stopping)?;
                 }
                 // The controller unfences a broker once it has caught up, so send a heartbeat now.
                 Event::Applied => next_heartbeat = tokio::time::Instant::now(),
-                Event::FailoverChecked { replaced: true } => return Err(Disconnect::NotActive),
+                Event::FailoverChecked { replaced: true } => {
+                    return Err(DisconnectReason::NotActive);
+                }
                 Event::FailoverChecked { replaced: false } => {}
                 Event::HeartbeatDue | Event::IntentChanged => {
                     // If the previous heartbeat is still unanswered, ask the other controllers
@@ -310,7 +319,7 @@ impl Session {
                         let mut others = self.controllers.endpoints(&self.images.load());
                         others.remove(endpoint);
                         let current = self.received.epoch();
-                        failover_checks.spawn(discovery::is_replaced(
+                        failover_checks.spawn(discovery::is_newer_controller_active(
                             self.options.clone(),
                             others,
                             current,
@@ -329,21 +338,21 @@ impl Session {
                     if elapsed_ms >= i64::from(leases.session_timeout_ms)
                         && !mutants::active(Mutant::KeepUpAppearances)
                     {
-                        return Err(Disconnect::HeartbeatTimeout(elapsed_ms));
+                        return Err(DisconnectReason::HeartbeatTimeout(elapsed_ms));
                     }
                 }
                 Event::HeartbeatDone { sent_ms, reply: Ok(reply) } => {
                     last_response_ms = monotonic_ms();
                     if reply.not_active.is_some() {
-                        return Err(Disconnect::NotActive);
+                        return Err(DisconnectReason::NotActive);
                     }
                     if reply.stale_broker_epoch {
-                        return Err(Disconnect::StaleBrokerEpoch);
+                        return Err(DisconnectReason::StaleBrokerEpoch);
                     }
                     // Reject a response from an older controller epoch, so that a replaced
                     // controller cannot renew this broker's lease.
                     if epoch::from_wire(reply.epoch) < self.received.epoch() {
-                        return Err(Disconnect::NotActive);
+                        return Err(DisconnectReason::NotActive);
                     }
                     let duration_ms = i64::from(leases.session_timeout_ms);
                     self.lease.renew(
@@ -355,7 +364,7 @@ impl Session {
                     let decided = (epoch::from_wire(reply.epoch), reply.offset);
                     let caught_up = self.images.published().position() >= decided;
                     if caught_up {
-                        self.lease.caught_up();
+                        self.lease.on_caught_up();
                     }
                     if reply.collection.is_some() {
                         self.options.offers.request(
@@ -371,9 +380,9 @@ impl Session {
                         self.may_shutdown.send_replace(true);
                     }
                     let change_pending = match *self.intent.borrow() {
-                        Intent::Serve => reply.fenced,
-                        Intent::ShutDown => !reply.may_shutdown,
-                        Intent::StayFenced | Intent::ReadOnly => false,
+                        RequestedState::Serve => reply.fenced,
+                        RequestedState::ShutDown => !reply.may_shutdown,
+                        RequestedState::StayFenced | RequestedState::ReadOnly => false,
                     };
                     // The broker is waiting to be unfenced or allowed to shut down, so send the
                     // next heartbeat early. If it is still behind on metadata, applying that
@@ -389,14 +398,14 @@ impl Session {
 
     /// Switches the broker to the liveness mechanisms in `leases` (controller heartbeats, ZooKeeper
     /// znodes, or both), and releases any others.
-    fn hold(&self, leases: &grpc::Leases) {
+    fn switch_leases(&self, leases: &grpc::Leases) {
         let heartbeats = leases.heartbeats_count.then_some((LeaseSource::Controller, true));
         let znodes = leases
             .znodes
             .iter()
             .map(|it| (LeaseSource::Ensemble(it.connect.clone()), it.counts.unwrap_or(true)));
-        self.lease.require(heartbeats.into_iter().chain(znodes), monotonic_ms());
-        self.znodes.hold(&leases.znodes, &self.options.registration, &self.lease);
+        self.lease.set_sources(heartbeats.into_iter().chain(znodes), monotonic_ms());
+        self.znodes.reconcile(&leases.znodes, &self.options.registration, &self.lease);
     }
 
     fn send_heartbeat(
@@ -417,9 +426,9 @@ impl Session {
             broker_epoch,
             image_epoch: Some(epoch::to_wire(published.epoch)),
             image_offset: published.offset,
-            want_fence: matches!(intent, Intent::StayFenced | Intent::ReadOnly),
-            read_only: intent == Intent::ReadOnly,
-            want_shutdown: intent == Intent::ShutDown,
+            want_fence: matches!(intent, RequestedState::StayFenced | RequestedState::ReadOnly),
+            read_only: intent == RequestedState::ReadOnly,
+            want_shutdown: intent == RequestedState::ShutDown,
         });
         request.set_timeout(Duration::from_millis(u64::from(leases.session_timeout_ms.max(500))));
         let sent_ms = monotonic_ms();
@@ -429,7 +438,7 @@ impl Session {
     }
 
     /// Registers this incarnation and returns its broker epoch. Registration is idempotent.
-    async fn register(&self, client: &mut ControllerClient) -> Result<i64, Disconnect> {
+    async fn register(&self, client: &mut ControllerClient) -> Result<i64, DisconnectReason> {
         let registration = &self.options.registration;
         let command = Command::RegisterBroker(RegisterBroker {
             id: registration.id,
@@ -450,15 +459,15 @@ impl Session {
         request.set_timeout(CALL_TIMEOUT);
         let reply = client.submit(request).await?.into_inner();
         if reply.not_active.is_some() {
-            return Err(Disconnect::NotActive);
+            return Err(DisconnectReason::NotActive);
         }
         let outcome = reply
             .outcomes
             .first()
-            .ok_or_else(|| Disconnect::InvalidResponse("no outcome".into()))?;
+            .ok_or_else(|| DisconnectReason::InvalidResponse("no outcome".into()))?;
         let outcome = codec::decode_outcome(outcome)
-            .map_err(|error| Disconnect::InvalidResponse(error.to_string()))?;
-        let records = outcome.map_err(Disconnect::RegistrationRejected)?;
+            .map_err(|error| DisconnectReason::InvalidResponse(error.to_string()))?;
+        let records = outcome.map_err(DisconnectReason::RegistrationRejected)?;
         let registered = records.iter().rev().find_map(|record| match record {
             Record::Broker(broker) if broker.id == registration.id => Some(broker.epoch),
             _ => None,
@@ -467,7 +476,7 @@ impl Session {
         // earlier registration is then still valid.
         let epoch = registered.unwrap_or(*self.broker_epoch.borrow());
         if epoch < 0 {
-            return Err(Disconnect::InvalidResponse("no broker record".into()));
+            return Err(DisconnectReason::InvalidResponse("no broker record".into()));
         }
         self.broker_epoch.send_replace(epoch);
         Ok(epoch)

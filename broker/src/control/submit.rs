@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use tonic::Code;
 
-use super::{Images, epoch};
+use super::{ImagePublisher, epoch};
 use crate::throttle::Throttle;
 
 /// The maximum number of commands in one call, which is the controller's batch size.
@@ -66,7 +66,7 @@ pub(super) fn to_wire(build: &Build) -> grpc::Build {
 
 /// Splits encoded commands into gRPC calls of at most [`COMMANDS_PER_CALL`] commands and
 /// [`BYTES_PER_CALL`] bytes.
-fn calls(commands: impl Iterator<Item = Bytes>) -> Vec<Vec<Bytes>> {
+fn split_into_calls(commands: impl Iterator<Item = Bytes>) -> Vec<Vec<Bytes>> {
     let mut calls: Vec<Vec<Bytes>> = Vec::new();
     let mut bytes = 0;
     for command in commands {
@@ -91,7 +91,7 @@ pub struct Controller {
     build: grpc::Build,
     /// The gRPC client of the active controller, or `None` while the broker is disconnected.
     active: watch::Receiver<Option<ControllerClient>>,
-    images: Images,
+    images: ImagePublisher,
 }
 
 impl Controller {
@@ -99,7 +99,7 @@ impl Controller {
         cluster_id: Arc<str>,
         build: &Build,
         active: watch::Receiver<Option<ControllerClient>>,
-        images: Images,
+        images: ImagePublisher,
     ) -> Self {
         Self { cluster_id, build: to_wire(build), active, images }
     }
@@ -123,7 +123,7 @@ impl Controller {
         let deadline = received + deadline;
         let mut outcomes = Vec::with_capacity(commands.len());
         let encoded = commands.iter().map(|it| Bytes::from(codec::encode_command(it)));
-        for encoded in calls(encoded) {
+        for encoded in split_into_calls(encoded) {
             let (call_outcomes, epoch, offset) =
                 timeout_at(deadline, self.call(encoded, requester, deadline))
                     .await
@@ -269,7 +269,7 @@ mod tests {
     fn calls_respect_the_count_and_size_limits() {
         let lengths = |sizes: &[usize]| -> Vec<usize> {
             let commands = sizes.iter().map(|size| Bytes::from(vec![0; *size]));
-            calls(commands).iter().map(Vec::len).collect()
+            split_into_calls(commands).iter().map(Vec::len).collect()
         };
         assert_eq!(lengths(&[]), [0; 0]);
         assert_eq!(lengths(&[10; COMMANDS_PER_CALL + 1]), [COMMANDS_PER_CALL, 1]);

@@ -10,10 +10,11 @@ use metadata::{ClusterImage, Command, Listener, Uuid};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use self::support::{CLUSTER, Ensemble, TestController, WAIT_TIMEOUT, create_topic};
+use self::support::{CLUSTER, TestCluster, TestController, WAIT_TIMEOUT, create_topic};
 use super::membership::UPDATES_MAX;
 use super::{
-    Controllers, Intent, Membership, Received, Registration, Requester, SessionOptions, Update,
+    Controllers, Membership, ReceivedMetadata, Registration, RequestedState, Requester,
+    SessionOptions, Update,
 };
 
 /// A broker that consists only of its session with the controllers.
@@ -52,7 +53,7 @@ fn join(configured: &TestController) -> TestBroker {
         controllers,
         BTreeMap::new(),
         Default::default(),
-        Received::default(),
+        ReceivedMetadata::default(),
     );
     tokio::spawn(session.run());
     TestBroker { membership, updates: Some(updates) }
@@ -60,7 +61,7 @@ fn join(configured: &TestController) -> TestBroker {
 
 impl TestBroker {
     /// Starts a task that applies every update as it arrives.
-    fn apply(&mut self) {
+    fn spawn_applier(&mut self) {
         let (images, updates) = (self.membership.images.clone(), self.updates.take());
         let mut updates = updates.expect("nobody applies them yet");
         tokio::spawn(async move {
@@ -70,7 +71,7 @@ impl TestBroker {
         });
     }
 
-    async fn until(&self, wanted: impl Fn(&ClusterImage) -> bool) {
+    async fn wait_until(&self, wanted: impl Fn(&ClusterImage) -> bool) {
         let mut changes = self.membership.images.changes();
         let reached = async {
             while !wanted(&self.membership.images.load()) {
@@ -87,8 +88,8 @@ impl TestBroker {
     }
 }
 
-fn ensemble() -> Ensemble {
-    Ensemble { fence_on_process_death: false, ..Ensemble::new() }
+fn ensemble() -> TestCluster {
+    TestCluster { fence_on_process_death: false, ..TestCluster::new() }
 }
 
 #[tokio::test]
@@ -97,8 +98,8 @@ async fn a_controller_that_joined_later_is_followed() {
     let (configured, added) = (ensemble.start(101).await, ensemble.start(102).await);
     ensemble.elect(&configured);
     let mut broker = join(&configured);
-    broker.apply();
-    broker.until(|image| image.controllers.contains_key(&102)).await;
+    broker.spawn_applier();
+    broker.wait_until(|image| image.controllers.contains_key(&102)).await;
     ensemble.elect(&added);
     assert!(broker.can_submit().await);
 }
@@ -109,7 +110,7 @@ async fn the_active_controller_is_discovered_through_a_standby() {
     let (configured, active) = (ensemble.start(101).await, ensemble.start(102).await);
     ensemble.elect(&active);
     let mut broker = join(&configured);
-    broker.apply();
+    broker.spawn_applier();
     assert!(broker.can_submit().await);
 }
 
@@ -120,15 +121,15 @@ async fn metadata_that_waits_to_be_applied_does_not_hold_up_heartbeats() {
     ensemble.elect(&controller);
     let mut slow = join(&controller);
     let mut other = controller.broker(2).await;
-    other.serve().await;
-    other.until(|image| image.brokers.contains_key(&1)).await;
+    other.register_and_unfence().await;
+    other.wait_for_image(|image| image.brokers.contains_key(&1)).await;
     // Produce more updates than the queue holds.
     for number in 0..UPDATES_MAX + 2 {
         let topic = format!("topic-{number}");
         other.submit(create_topic(&topic, vec![2])).await.unwrap();
-        other.until(|image| image.topics.contains_key(&*topic)).await;
+        other.wait_for_image(|image| image.topics.contains_key(&*topic)).await;
     }
-    slow.membership.intent.send_replace(Intent::ShutDown);
+    slow.membership.intent.send_replace(RequestedState::ShutDown);
     let left = timeout(WAIT_TIMEOUT / 3, slow.membership.may_shutdown.wait_for(|it| *it)).await;
     assert!(left.is_ok(), "no heartbeat says that the broker wants to stop");
 }
@@ -140,7 +141,7 @@ async fn a_broker_without_a_metadata_stream_does_not_rely_on_its_lease() {
     let ensemble = ensemble();
     let controller = ensemble.start(101).await;
     let mut broker = join(&controller);
-    broker.apply();
+    broker.spawn_applier();
     for connected in [true, false, true] {
         if connected {
             ensemble.elect(&controller);

@@ -25,11 +25,11 @@ pub struct Znodes {
     /// Overrides of the ZooKeeper server addresses in a connect string.
     addresses: BTreeMap<String, String>,
     security: Security,
-    held: Mutex<BTreeMap<String, Held>>,
+    held: Mutex<BTreeMap<String, HeldZnode>>,
 }
 
 /// An ephemeral znode that shows that this broker is alive, and the task that tracks its renewals.
-struct Held {
+struct HeldZnode {
     lease: BrokerLease,
     /// The task that forwards each ZooKeeper session renewal to the broker's [`Lease`].
     _renewing: JoinSet<()>,
@@ -43,7 +43,7 @@ impl Znodes {
 
     /// Creates the ephemeral znodes in `wanted`, and deletes any other znodes that this broker
     /// holds. Call it only after the controller has accepted the broker's registration.
-    pub fn hold(
+    pub fn reconcile(
         &self,
         wanted: &[grpc::ZnodeLease],
         registration: &Registration,
@@ -87,7 +87,7 @@ impl Znodes {
     /// Releases all leases when the broker stops.
     pub async fn release(&self) {
         let held = std::mem::take(&mut *locks::lock(&self.held));
-        for Held { lease, .. } in held.into_values() {
+        for HeldZnode { lease, .. } in held.into_values() {
             lease.release().await;
         }
     }
@@ -98,7 +98,7 @@ fn acquire(
     znodes: &Znodes,
     registration: &Registration,
     lease: &Arc<Lease>,
-) -> Result<Held, LeaseError> {
+) -> Result<HeldZnode, LeaseError> {
     let held = BrokerLease::hold(BrokerLeaseConfig {
         connect: wanted.connect.clone(),
         server_address_map: znodes.addresses.clone(),
@@ -119,9 +119,9 @@ fn acquire(
                     let duration_ms = renewal.lease.as_millis() as i64;
                     lease.renew(&source, sent_ms, duration_ms, monotonic_ms());
                 }
-                None => lease.lapse(&source, monotonic_ms()),
+                None => lease.expire(&source, monotonic_ms()),
             }
         }
     });
-    Ok(Held { lease: held, _renewing: renewing })
+    Ok(HeldZnode { lease: held, _renewing: renewing })
 }

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coordinator_state::{Batch, Write, WriteError};
+use coordinator_state::{BatchKind, Write, WriteError};
 use kafka::ErrorCode;
 use partition_log::{AppendError, LogConfig, VerificationGuard};
 use records::{BatchBuilder, Codec};
@@ -15,7 +15,7 @@ use records::{BatchBuilder, Codec};
 use crate::blocking;
 use crate::clock::{monotonic_ms, now_ms};
 use crate::limits::DECOMPRESSED_BYTES;
-use crate::replica::{Completion, Partition, ReplicaError};
+use crate::replica::{Partition, ProduceCompletion, ReplicaError};
 
 /// The minimum time between two warnings about failed writes to one partition. Clients retry such
 /// writes and would flood the log.
@@ -44,18 +44,18 @@ impl Appender {
     pub(super) fn append(
         &mut self,
         write: &Write,
-        completion: &Arc<Completion>,
+        completion: &Arc<ProduceCompletion>,
     ) -> Result<(), WriteError> {
         let now_ms = now_ms();
         let mut builder = BatchBuilder::new(0);
         let guard = match write.batch {
-            Batch::Plain => None,
-            Batch::Transactional { producer_id, producer_epoch, guard } => {
+            BatchKind::Plain => None,
+            BatchKind::Transactional { producer_id, producer_epoch, guard } => {
                 (builder.producer_id, builder.producer_epoch) = (producer_id, producer_epoch);
                 (builder.is_transactional, builder.base_sequence) = (true, 0);
                 Some(VerificationGuard(guard))
             }
-            Batch::Marker(marker) => return self.append_marker(marker, completion, now_ms),
+            BatchKind::Marker(marker) => return self.append_marker(marker, completion, now_ms),
         };
         for record in &write.records {
             builder.push_next(now_ms, Some(&record.key), record.value.as_deref());
@@ -90,7 +90,7 @@ impl Appender {
             });
         }
         if result == Err(WriteError::TooLarge) {
-            self.warn(write, &explain_size(&config, builder.size_bytes(), bytes));
+            self.warn(write, &too_large_message(&config, builder.size_bytes(), bytes));
         }
         result
     }
@@ -98,7 +98,7 @@ impl Appender {
     fn append_marker(
         &self,
         marker: coordinator_state::Marker,
-        completion: &Arc<Completion>,
+        completion: &Arc<ProduceCompletion>,
         now_ms: i64,
     ) -> Result<(), WriteError> {
         let marker = records::Marker {
@@ -139,7 +139,7 @@ fn codec(config: &LogConfig, bytes: usize) -> Codec {
 }
 
 /// Describes the limit that a batch exceeds, and the remedy. `bytes` is its size after compression.
-fn explain_size(config: &LogConfig, uncompressed_bytes: usize, bytes: usize) -> String {
+fn too_large_message(config: &LogConfig, uncompressed_bytes: usize, bytes: usize) -> String {
     let (key, limit) = match bytes > config.max_message_bytes as usize {
         true => ("max.message.bytes", config.max_message_bytes),
         false => ("segment.bytes", config.segment_bytes),
@@ -185,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_codec_is_one_that_the_log_keeps_and_every_release_loads() {
+    fn an_oversized_batch_uses_the_topic_codec_or_zstd_if_it_stays_loadable() {
         let with = |compression| LogConfig { compression, ..LogConfig::KAFKA };
         assert_eq!(codec(&with(None), DECOMPRESSED_BYTES), Codec::Zstd);
         assert_eq!(codec(&with(None), DECOMPRESSED_BYTES + 1), Codec::None);
@@ -196,14 +196,14 @@ mod tests {
     #[test]
     fn the_warning_names_the_size_and_the_setting() {
         assert_eq!(
-            explain_size(&LogConfig::KAFKA, 9_000_000, 2_000_000),
+            too_large_message(&LogConfig::KAFKA, 9_000_000, 2_000_000),
             "a batch of 2000000 bytes (9000000 uncompressed) exceeds max.message.bytes (1048588); \
              raise max.message.bytes of this topic"
         );
         let config =
             LogConfig { segment_bytes: 500, compression: Some(Codec::None), ..LogConfig::KAFKA };
         assert_eq!(
-            explain_size(&config, 600, 600),
+            too_large_message(&config, 600, 600),
             "a batch of 600 bytes (600 uncompressed) exceeds segment.bytes (500); raise \
              segment.bytes of this topic, or set compression.type=producer"
         );

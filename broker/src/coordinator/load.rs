@@ -10,15 +10,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordinator_state::{Replayed, Shard};
+use coordinator_state::{ReplayedRecord, Shard};
 use metadata::ClusterImage;
 use mutants::Mutant;
-use partition_log::{Read, ReadError};
+use partition_log::{PlannedRead, ReadError};
 use records::{BatchError, BatchHeader, ControlRecord, RecordIter, batches};
 use tokio::sync::{Semaphore, mpsc};
 
 use crate::clock::monotonic_ms;
-use crate::control::Images;
+use crate::control::ImagePublisher;
 use crate::replica::{Fetch, Partition, Reader, ReplicaError};
 
 const READ_BYTES: usize = 4 << 20;
@@ -40,7 +40,7 @@ const SKIP_CORRUPT_AFTER: Duration = Duration::from_secs(2);
 /// Rebuilds coordinator state by replaying partitions of the coordinator's internal topic.
 pub(super) struct Loader<S: Shard> {
     pub(super) config: S::Config,
-    pub(super) images: Images,
+    pub(super) images: ImagePublisher,
     /// The channel for reporting partitions whose local logs cannot be read, so that another
     /// replica can take over as leader.
     pub(super) corrupt_partitions: mpsc::Sender<Arc<Partition>>,
@@ -70,8 +70,9 @@ impl<S: Shard> Loader<S> {
             let started_ms = monotonic_ms();
             // Skip corrupt records only after several retries, and only if no other replica can
             // become the leader.
-            let skip_corrupt =
-                !S::STRICT_LOAD && backoff > SKIP_CORRUPT_AFTER && partition.leads_alone();
+            let skip_corrupt = !S::STRICT_LOAD
+                && backoff > SKIP_CORRUPT_AFTER
+                && partition.is_only_eligible_leader();
             match self.replay(partition, leader_epoch, skip_corrupt).await {
                 Ok((shard, end_offset)) => {
                     let took_ms = monotonic_ms() - started_ms;
@@ -127,17 +128,17 @@ impl<S: Shard> Loader<S> {
             let next = match partition.fetch(&fetch, None, monotonic_ms()) {
                 Err(error) => Err(error),
                 Ok(fetched) => {
-                    let read = fetched.data.unwrap_or(Read::Tail(Vec::new()));
+                    let read = fetched.data.unwrap_or(PlannedRead::Tail(Vec::new()));
                     let name = partition.id.clone();
                     let fed = crate::blocking::run(move || {
-                        let next = feed(&mut shard, read, &name);
+                        let next = replay_read(&mut shard, read, &name);
                         (shard, next)
                     });
                     let next;
                     (shard, next) =
                         fed.await.map_err(|error| ReplicaError::Storage(error.to_string()))?;
                     next.map_err(|error| match error {
-                        FeedError::Read(error) => partition.unreadable(at, &error),
+                        ReplayFailure::Read(error) => partition.handle_read_error(at, &error),
                         error => ReplicaError::Corrupt(error.to_string()),
                     })
                 }
@@ -202,7 +203,7 @@ impl<S: Shard> Loader<S> {
 /// Why replaying a coordinator's log failed. Decoding errors are distinguished from disk
 /// corruption, because a record with a valid checksum is the same on every replica.
 #[derive(Debug, thiserror::Error)]
-enum FeedError {
+enum ReplayFailure {
     #[error(transparent)]
     Read(#[from] ReadError),
     #[error("cannot decode the batch at offset {0}: {1}")]
@@ -212,11 +213,11 @@ enum FeedError {
 }
 
 /// Replays the batches of one read. Returns the next offset, or `None` if there was no batch.
-fn feed<S: Shard>(
+fn replay_read<S: Shard>(
     shard: &mut S,
-    read: Read,
+    read: PlannedRead,
     name: &impl std::fmt::Display,
-) -> Result<Option<i64>, FeedError> {
+) -> Result<Option<i64>, ReplayFailure> {
     let mut next = None;
     for chunk in read.execute()? {
         for batch in batches(&chunk) {
@@ -224,20 +225,20 @@ fn feed<S: Shard>(
             // reports an error if it is corrupt.
             let Ok((range, header)) = batch else { return Ok(next) };
             next = Some(header.next_offset());
-            let fed = feed_batch(shard, &header, &chunk.slice(range), name);
-            fed.or_else(|error| skip::<S>(error, name))?;
+            let fed = replay_batch(shard, &header, &chunk.slice(range), name);
+            fed.or_else(|error| skip_unless_strict::<S>(error, name))?;
         }
     }
     Ok(next)
 }
 
-fn feed_batch<S: Shard>(
+fn replay_batch<S: Shard>(
     shard: &mut S,
     header: &BatchHeader,
     batch: &Bytes,
     name: &impl std::fmt::Display,
-) -> Result<(), FeedError> {
-    let corrupt = |error| FeedError::Batch(header.base_offset, error);
+) -> Result<(), ReplayFailure> {
+    let corrupt = |error| ReplayFailure::Batch(header.base_offset, error);
     let producer_id = header.is_transactional().then_some(header.producer_id);
     for record in RecordIter::new(batch, STORED_BYTES_MAX).map_err(corrupt)? {
         let record = record.map_err(corrupt)?;
@@ -249,15 +250,18 @@ fn feed_batch<S: Shard>(
             }
         } else if let Some(key) = &record.key {
             let (offset, value) = (record.offset, record.value.as_ref());
-            if let Err(error) = shard.replay(Replayed { offset, producer_id, key, value }) {
-                skip::<S>(FeedError::Record(offset, error.to_string()), name)?;
+            if let Err(error) = shard.replay(ReplayedRecord { offset, producer_id, key, value }) {
+                skip_unless_strict::<S>(ReplayFailure::Record(offset, error.to_string()), name)?;
             }
         }
     }
     Ok(())
 }
 
-fn skip<S: Shard>(error: FeedError, name: &impl std::fmt::Display) -> Result<(), FeedError> {
+fn skip_unless_strict<S: Shard>(
+    error: ReplayFailure,
+    name: &impl std::fmt::Display,
+) -> Result<(), ReplayFailure> {
     if S::STRICT_LOAD {
         return Err(error);
     }

@@ -23,22 +23,22 @@ use coordinator_state::{Rejection, Shard};
 use futures::future::BoxFuture;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
-use crate::control::Images;
+use crate::control::ImagePublisher;
 use crate::limits::{COORDINATOR_LOADS, COORDINATOR_QUEUE};
 use crate::replica::{LeadershipChange, Partition};
 use load::Loader;
-use serve::Serving;
+use serve::ShardEventLoop;
 
 /// A function that starts the network or background work that a coordinator's state machine (a
 /// [`Shard`]) requests. Dropping the returned future cancels the work.
-pub type Calls<S> =
-    Arc<dyn Fn(<S as Shard>::Call) -> BoxFuture<'static, <S as Shard>::Outcome> + Send + Sync>;
+pub type CallLauncher<S> =
+    Arc<dyn Fn(<S as Shard>::Task) -> BoxFuture<'static, <S as Shard>::TaskResult> + Send + Sync>;
 
 /// Runs one coordinator state machine (a [`Shard`]) for each internal topic partition that this
 /// broker leads, and routes requests to them.
 pub struct Runtime<S: Shard> {
     loader: Loader<S>,
-    calls: Calls<S>,
+    calls: CallLauncher<S>,
     /// Notifies the coordinator tasks of every metadata change. The value is the number of updates
     /// so far that deleted topics.
     metadata: watch::Sender<u64>,
@@ -62,9 +62,9 @@ impl<S: Shard> Runtime<S> {
     /// `corrupt_partitions`, so that another replica can take over the leadership.
     pub fn new(
         config: S::Config,
-        images: Images,
+        images: ImagePublisher,
         corrupt_partitions: mpsc::Sender<Arc<Partition>>,
-        calls: Calls<S>,
+        calls: CallLauncher<S>,
     ) -> Self {
         let loads = Arc::new(Semaphore::new(COORDINATOR_LOADS));
         Self {
@@ -77,7 +77,7 @@ impl<S: Shard> Runtime<S> {
 
     /// Starts the coordinator task of a partition when this broker becomes its leader, and stops
     /// the task when the broker loses the leadership.
-    pub fn follow(&self, change: LeadershipChange) {
+    pub fn on_leadership_change(&self, change: LeadershipChange) {
         let index = change.id.partition;
         let mut shards = locks::strict::write(&self.shards);
         let Some(partition) = change.leading else {
@@ -94,7 +94,7 @@ impl<S: Shard> Runtime<S> {
         shards.insert(index, Handle { leader_epoch, sender });
         let (loader, calls) = (self.loader.clone(), self.calls.clone());
         let metadata = self.metadata.subscribe();
-        tokio::spawn(coordinate(loader, calls, partition, leader_epoch, messages, metadata));
+        tokio::spawn(run_coordinator(loader, calls, partition, leader_epoch, messages, metadata));
     }
 
     /// Sends a request to the coordinator of an internal topic partition, and waits for the reply.
@@ -160,9 +160,9 @@ impl<S: Shard> Runtime<S> {
 
 /// Loads and runs the coordinator for one partition. Returns when the sender of `messages` is
 /// dropped, which happens when this broker loses the leadership.
-async fn coordinate<S: Shard>(
+async fn run_coordinator<S: Shard>(
     loader: Loader<S>,
-    calls: Calls<S>,
+    calls: CallLauncher<S>,
     partition: Arc<Partition>,
     leader_epoch: i32,
     mut messages: mpsc::Receiver<Message<S>>,
@@ -183,7 +183,7 @@ async fn coordinate<S: Shard>(
         }
     };
     let images = loader.images.clone();
-    Serving::new(shard, images, calls, partition.clone(), leader_epoch)
+    ShardEventLoop::new(shard, images, calls, partition.clone(), leader_epoch)
         .run(messages, metadata)
         .await;
 }

@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_state::{EffectsOf, Moment, ReplyToken, Shard, Write, WriteError, WriteId};
+use coordinator_state::{EffectsOf, EventContext, ReplyToken, Shard, Write, WriteError, WriteId};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, FuturesUnordered};
@@ -17,45 +17,45 @@ use tokio::time::Instant;
 
 use super::append::{Appender, write_error};
 use super::cluster::ImageView;
-use super::{Calls, Message};
+use super::{CallLauncher, Message};
 use crate::clock::{monotonic_ms, now_ms};
-use crate::control::Images;
-use crate::replica::{Completion, Partition, ReplicaError};
+use crate::control::ImagePublisher;
+use crate::replica::{Partition, ProduceCompletion, ReplicaError};
 
 /// The longest time that the coordinator's event loop sleeps, even if no timer is pending.
 const SLEEP_MAX_MS: i64 = 3_600_000;
 
-type Written = BoxFuture<'static, (WriteId, Result<(), WriteError>)>;
+type WriteFuture = BoxFuture<'static, (WriteId, Result<(), WriteError>)>;
 
 /// An input to the event loop of one partition's coordinator.
 enum Event<S: Shard> {
     /// A message for the coordinator, or `None` if this broker has lost the partition's leadership.
     Message(Option<Message<S>>),
     Written(WriteId, Result<(), WriteError>),
-    Called(S::Outcome),
+    Called(S::TaskResult),
     MetadataChanged,
     Due,
 }
 
-pub(super) struct Serving<S: Shard> {
+pub(super) struct ShardEventLoop<S: Shard> {
     shard: S,
-    images: Images,
+    images: ImagePublisher,
     partition: Arc<Partition>,
     leader_epoch: i32,
     appender: Appender,
     waiting: HashMap<ReplyToken, oneshot::Sender<S::Reply>>,
     next_token: u64,
     /// The coordinator's appends that await replication, in log order.
-    writes: FuturesOrdered<Written>,
-    start_call: Calls<S>,
-    calls: FuturesUnordered<BoxFuture<'static, S::Outcome>>,
+    writes: FuturesOrdered<WriteFuture>,
+    start_call: CallLauncher<S>,
+    calls: FuturesUnordered<BoxFuture<'static, S::TaskResult>>,
 }
 
-impl<S: Shard> Serving<S> {
+impl<S: Shard> ShardEventLoop<S> {
     pub(super) fn new(
         shard: S,
-        images: Images,
-        start_call: Calls<S>,
+        images: ImagePublisher,
+        start_call: CallLauncher<S>,
         partition: Arc<Partition>,
         leader_epoch: i32,
     ) -> Self {
@@ -63,7 +63,7 @@ impl<S: Shard> Serving<S> {
         Self {
             shard,
             images,
-            appender: Appender::new(partition.clone(), leader_epoch, S::owner),
+            appender: Appender::new(partition.clone(), leader_epoch, S::describe_key),
             partition,
             leader_epoch,
             waiting,
@@ -81,7 +81,7 @@ impl<S: Shard> Serving<S> {
         mut metadata: watch::Receiver<u64>,
     ) {
         let mut deletions = *metadata.borrow_and_update();
-        self.step(|shard, moment| shard.loaded(moment));
+        self.step(|shard, event_context| shard.on_loaded(event_context));
         let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
         let mut timer_set_to_ms = None;
         loop {
@@ -106,24 +106,27 @@ impl<S: Shard> Serving<S> {
                     self.next_token += 1;
                     let token = ReplyToken(self.next_token);
                     self.waiting.insert(token, reply);
-                    self.step(|shard, moment| shard.handle(token, request, moment));
+                    self.step(|shard, event_context| shard.handle(token, request, event_context));
                 }
                 Event::Message(Some(Message::Inspect(read))) => read(&self.shard),
                 Event::Written(id, result) => {
-                    self.step(|shard, moment| shard.written(id, result, moment));
+                    self.step(|shard, event_context| {
+                        shard.on_write_completed(id, result, event_context)
+                    });
                 }
-                Event::Called(outcome) => self.step(|shard, moment| shard.called(outcome, moment)),
+                Event::Called(outcome) => self
+                    .step(|shard, event_context| shard.on_task_completed(outcome, event_context)),
                 Event::MetadataChanged => {
                     let latest = *metadata.borrow_and_update();
                     if std::mem::replace(&mut deletions, latest) != latest {
-                        self.step(|shard, moment| shard.topics_deleted(moment));
+                        self.step(|shard, event_context| shard.topics_deleted(event_context));
                     }
-                    self.step(|shard, moment| shard.metadata_changed(moment));
+                    self.step(|shard, event_context| shard.metadata_changed(event_context));
                 }
                 Event::Due => {
                     timer_set_to_ms = None;
                     if due_ms <= timer_ms() {
-                        self.step(|shard, moment| shard.tick(moment));
+                        self.step(|shard, event_context| shard.tick(event_context));
                     }
                 }
             }
@@ -137,15 +140,15 @@ impl<S: Shard> Serving<S> {
 
     /// Calls `step` on the coordinator's state machine, and performs the writes, replies and calls
     /// that it requests.
-    fn step(&mut self, step: impl FnOnce(&mut S, &Moment<'_>) -> EffectsOf<S>) {
+    fn step(&mut self, step: impl FnOnce(&mut S, &EventContext<'_>) -> EffectsOf<S>) {
         let image = self.images.load();
-        let moment = Moment {
+        let event_context = EventContext {
             monotonic_ms: timer_ms(),
             wall_ms: now_ms(),
             leader_epoch: self.leader_epoch,
             cluster: &ImageView(&image, &self.partition.id),
         };
-        let effects = step(&mut self.shard, &moment);
+        let effects = step(&mut self.shard, &event_context);
         for (token, reply) in effects.replies {
             if let Some(waiting) = self.waiting.remove(&token) {
                 // Ignore a failed send: the client may have disconnected.
@@ -159,9 +162,9 @@ impl<S: Shard> Serving<S> {
     }
 
     fn write(&mut self, write: Write) {
-        let completion = Completion::new(1);
+        let completion = ProduceCompletion::new(1);
         let appended = self.appender.append(&write, &completion);
-        completion.settle(None, Ok(()));
+        completion.complete_slot(None, Ok(()));
         let id = write.id;
         self.writes.push_back(match appended {
             Err(error) => Box::pin(async move { (id, Err(error)) }),

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coordinator_state::{
-    Batch, Effects, Moment, Record, Rejection, Replayed, ReplyToken, Shard, Write, WriteError,
-    WriteId,
+    BatchKind, Effects, EventContext, Record, Rejection, ReplayedRecord, ReplyToken, Shard, Write,
+    WriteError, WriteId,
 };
 use futures::FutureExt;
 use futures::future::join_all;
@@ -21,12 +21,12 @@ use group_state::{Config, Coordinator, Job, Reply, Request};
 use kafka::messages::ConsumerProtocolSubscription;
 use kafka::{Data, Str};
 use metadata::{ClusterImage, TopicPartition, Uuid};
-use partition_log::{Log, LogConfig, Recovery, Shared};
+use partition_log::{Log, LogConfig, RecoveryOptions, SharedLogResources};
 use tokio::sync::mpsc;
 
 use super::Runtime;
 use crate::clock::monotonic_ms;
-use crate::control::{Images, Published};
+use crate::control::{ImagePublisher, PositionedImage};
 use crate::replica::{Disks, LeadershipChange, Partition};
 
 const ME: i32 = 1;
@@ -34,7 +34,7 @@ const ME: i32 = 1;
 const TOPIC: &str = "t";
 
 #[derive(Default)]
-struct Sums<const STRICT: bool> {
+struct SummingShard<const STRICT: bool> {
     sum: i64,
     adding: HashMap<WriteId, (ReplyToken, i64)>,
     alarm: Option<(i64, ReplyToken)>,
@@ -53,12 +53,12 @@ enum SumRequest {
     Topic,
 }
 
-impl<const STRICT: bool> Shard for Sums<STRICT> {
+impl<const STRICT: bool> Shard for SummingShard<STRICT> {
     type Config = ();
     type Request = SumRequest;
     type Reply = Result<i64, Rejection>;
-    type Call = Infallible;
-    type Outcome = Infallible;
+    type Task = Infallible;
+    type TaskResult = Infallible;
     type ReplayError = TryFromSliceError;
 
     const STRICT_LOAD: bool = STRICT;
@@ -67,27 +67,27 @@ impl<const STRICT: bool> Shard for Sums<STRICT> {
         Self::default()
     }
 
-    fn replay(&mut self, record: Replayed<'_>) -> Result<(), TryFromSliceError> {
+    fn replay(&mut self, record: ReplayedRecord<'_>) -> Result<(), TryFromSliceError> {
         let bytes = record.value.map_or(&[][..], |it| it).try_into()?;
         self.sum += i64::from_be_bytes(bytes);
         Ok(())
     }
 
-    fn loaded(&mut self, moment: &Moment<'_>) -> Effects<Self::Reply> {
-        self.topics_deleted(moment)
+    fn on_loaded(&mut self, event_context: &EventContext<'_>) -> Effects<Self::Reply> {
+        self.topics_deleted(event_context)
     }
 
     fn handle(
         &mut self,
         token: ReplyToken,
         request: SumRequest,
-        moment: &Moment<'_>,
+        event_context: &EventContext<'_>,
     ) -> Effects<Self::Reply> {
         let reply = match request {
             SumRequest::Sum => self.sum,
             SumRequest::Topic => self.topic_id.map_or(0, |id| id.as_u128() as i64),
             SumRequest::Wait(ms) => {
-                self.alarm = Some((moment.monotonic_ms + ms, token));
+                self.alarm = Some((event_context.monotonic_ms + ms, token));
                 return Effects::default();
             }
             SumRequest::Add(number) => {
@@ -96,7 +96,7 @@ impl<const STRICT: bool> Shard for Sums<STRICT> {
                 let value = Some(Bytes::copy_from_slice(&number.to_be_bytes()));
                 let records = vec![Record { key: "number".into(), value }];
                 return Effects {
-                    writes: vec![Write { id, batch: Batch::Plain, records }],
+                    writes: vec![Write { id, batch: BatchKind::Plain, records }],
                     ..Effects::default()
                 };
             }
@@ -104,11 +104,11 @@ impl<const STRICT: bool> Shard for Sums<STRICT> {
         Effects { replies: vec![(token, Ok(reply))], ..Effects::default() }
     }
 
-    fn written(
+    fn on_write_completed(
         &mut self,
         id: WriteId,
         result: Result<(), WriteError>,
-        _: &Moment<'_>,
+        _: &EventContext<'_>,
     ) -> Effects<Self::Reply> {
         let (token, number) = self.adding.remove(&id).expect("every write has one outcome");
         self.sum += if result.is_ok() { number } else { 0 };
@@ -116,12 +116,16 @@ impl<const STRICT: bool> Shard for Sums<STRICT> {
         Effects { replies: vec![(token, reply)], ..Effects::default() }
     }
 
-    fn called(&mut self, outcome: Infallible, _: &Moment<'_>) -> Effects<Self::Reply> {
+    fn on_task_completed(
+        &mut self,
+        outcome: Infallible,
+        _: &EventContext<'_>,
+    ) -> Effects<Self::Reply> {
         match outcome {}
     }
 
-    fn tick(&mut self, moment: &Moment<'_>) -> Effects<Self::Reply> {
-        let due = self.alarm.take_if(|(due_ms, _)| *due_ms <= moment.monotonic_ms);
+    fn tick(&mut self, event_context: &EventContext<'_>) -> Effects<Self::Reply> {
+        let due = self.alarm.take_if(|(due_ms, _)| *due_ms <= event_context.monotonic_ms);
         let replies = due.map(|(_, token)| (token, Ok(0))).into_iter().collect();
         Effects { replies, ..Effects::default() }
     }
@@ -130,8 +134,8 @@ impl<const STRICT: bool> Shard for Sums<STRICT> {
         self.alarm.map(|(due_ms, _)| due_ms)
     }
 
-    fn topics_deleted(&mut self, moment: &Moment<'_>) -> Effects<Self::Reply> {
-        self.topic_id = moment.cluster.topic(TOPIC).map(|it| it.id);
+    fn topics_deleted(&mut self, event_context: &EventContext<'_>) -> Effects<Self::Reply> {
+        self.topic_id = event_context.cluster.topic(TOPIC).map(|it| it.id);
         Effects::default()
     }
 
@@ -148,9 +152,9 @@ impl<const STRICT: bool> Shard for Sums<STRICT> {
 
 /// One partition of an internal topic, and a broker that may lead it.
 struct Fixture<const STRICT: bool> {
-    runtime: Runtime<Sums<STRICT>>,
+    runtime: Runtime<SummingShard<STRICT>>,
     partition: Arc<Partition>,
-    images: Images,
+    images: ImagePublisher,
     image: ClusterImage,
     corrupt_partitions: mpsc::Receiver<Arc<Partition>>,
     directory: tempfile::TempDir,
@@ -162,15 +166,15 @@ impl<const STRICT: bool> Fixture<STRICT> {
     fn new() -> Self {
         let directory = tempfile::tempdir().expect("a folder");
         let id = TopicPartition { topic: "__sums".into(), partition: 0 };
-        let recovery = Recovery::default();
+        let recovery = RecoveryOptions::default();
         let path = directory.path().join("__sums-0");
         // The cache of recent batches has size zero, so every read goes to the disk.
-        let log = Log::open(&path, LogConfig::KAFKA, Shared::new(0, 10), recovery, 0);
+        let log = Log::open(&path, LogConfig::KAFKA, SharedLogResources::new(0, 10), recovery, 0);
         let log = log.expect("an empty log");
         let disks = Arc::new(Disks::default());
         let partition = Partition::new(id, Uuid::from_u128(1), log, 0, 1, Arc::default(), disks);
         let (sender, corrupt_partitions) = mpsc::channel(1);
-        let images = Images::default();
+        let images = ImagePublisher::default();
         Self {
             runtime: Runtime::new(
                 (),
@@ -187,11 +191,11 @@ impl<const STRICT: bool> Fixture<STRICT> {
     }
 
     /// Makes this broker the leader, without publishing the new image.
-    fn lead(&mut self, leader_epoch: i32) {
-        self.lead_with(leader_epoch, &[ME]);
+    fn become_leader(&mut self, leader_epoch: i32) {
+        self.become_leader_with_isr(leader_epoch, &[ME]);
     }
 
-    fn lead_with(&mut self, leader_epoch: i32, isr: &[i32]) {
+    fn become_leader_with_isr(&mut self, leader_epoch: i32, isr: &[i32]) {
         let state = metadata::Partition {
             id: self.partition.id.clone(),
             replicas: isr.into(),
@@ -208,12 +212,12 @@ impl<const STRICT: bool> Fixture<STRICT> {
         };
         self.partition.apply(&state, ME, monotonic_ms());
         self.image.apply(&metadata::Record::Partition(state.into()));
-        self.follow(leader_epoch, Some(self.partition.clone()));
+        self.notify_leadership(leader_epoch, Some(self.partition.clone()));
     }
 
-    fn follow(&self, leader_epoch: i32, leading: Option<Arc<Partition>>) {
+    fn notify_leadership(&self, leader_epoch: i32, leading: Option<Arc<Partition>>) {
         let id = self.partition.id.clone();
-        self.runtime.follow(LeadershipChange { id, leader_epoch, leading });
+        self.runtime.on_leadership_change(LeadershipChange { id, leader_epoch, leading });
     }
 
     /// Recreates `TOPIC` with a new id.
@@ -224,7 +228,7 @@ impl<const STRICT: bool> Fixture<STRICT> {
 
     fn publish(&self) {
         let image = Arc::new(self.image.clone());
-        self.images.publish(Published { image, ..Published::default() });
+        self.images.publish(PositionedImage { image, ..PositionedImage::default() });
     }
 
     async fn call(&self, request: SumRequest) -> Result<i64, Rejection> {
@@ -235,13 +239,13 @@ impl<const STRICT: bool> Fixture<STRICT> {
     /// first record is corrupt.
     async fn with_corrupt_log() -> Self {
         let mut broker = Self::new();
-        broker.lead(1);
+        broker.become_leader(1);
         broker.publish();
-        assert_eq!(broker.call_loaded(SumRequest::Add(42)).await, Ok(42));
+        assert_eq!(broker.call_when_loaded(SumRequest::Add(42)).await, Ok(42));
         assert_eq!(broker.call(SumRequest::Add(1)).await, Ok(43));
-        broker.follow(2, None);
+        broker.notify_leadership(2, None);
         toggle_corruption(broker.directory.path());
-        broker.lead(3);
+        broker.become_leader(3);
         broker.publish();
         broker
     }
@@ -250,18 +254,18 @@ impl<const STRICT: bool> Fixture<STRICT> {
     /// follower has not replicated.
     async fn with_unreplicated_log() -> Self {
         let mut broker = Self::new();
-        broker.lead_with(1, &[ME, ME + 1]);
+        broker.become_leader_with_isr(1, &[ME, ME + 1]);
         broker.publish();
-        assert_eq!(broker.call_loaded(SumRequest::Sum).await, Ok(0));
+        assert_eq!(broker.call_when_loaded(SumRequest::Sum).await, Ok(0));
         assert_eq!(broker.call(SumRequest::Add(42)).now_or_never(), None);
         assert_eq!(broker.call(SumRequest::Sum).await, Ok(0));
-        broker.lead_with(2, &[ME, ME + 1]);
+        broker.become_leader_with_isr(2, &[ME, ME + 1]);
         broker.publish();
         broker
     }
 
     /// Sends `request`, retrying while the coordinator is loading, as clients do.
-    async fn call_loaded(&self, request: SumRequest) -> Result<i64, Rejection> {
+    async fn call_when_loaded(&self, request: SumRequest) -> Result<i64, Rejection> {
         loop {
             match self.call(request.clone()).await {
                 Err(Rejection::Loading) => tokio::time::sleep(Duration::from_millis(1)).await,
@@ -283,43 +287,43 @@ fn toggle_corruption(directory: &Path) {
 async fn the_next_leader_loads_the_written_state() {
     let mut broker = Broker::new();
     assert_eq!(broker.call(SumRequest::Sum).await, Err(Rejection::NotCoordinator));
-    broker.lead(1);
+    broker.become_leader(1);
     broker.publish();
-    assert_eq!(broker.call_loaded(SumRequest::Add(40)).await, Ok(40));
+    assert_eq!(broker.call_when_loaded(SumRequest::Add(40)).await, Ok(40));
     assert_eq!(broker.call(SumRequest::Add(2)).await, Ok(42));
     assert_eq!(broker.call(SumRequest::Wait(1)).await, Ok(0));
 
-    broker.follow(2, None);
+    broker.notify_leadership(2, None);
     assert_eq!(broker.call(SumRequest::Sum).await, Err(Rejection::NotCoordinator));
-    broker.lead(3);
+    broker.become_leader(3);
     broker.publish();
-    assert_eq!(broker.call_loaded(SumRequest::Sum).await, Ok(42));
+    assert_eq!(broker.call_when_loaded(SumRequest::Sum).await, Ok(42));
 }
 
 #[tokio::test]
 async fn a_corrupt_log_is_reported_and_the_load_is_retried() {
     let mut broker = Broker::new();
-    broker.lead(1);
+    broker.become_leader(1);
     broker.publish();
-    assert_eq!(broker.call_loaded(SumRequest::Add(42)).await, Ok(42));
-    broker.follow(2, None);
+    assert_eq!(broker.call_when_loaded(SumRequest::Add(42)).await, Ok(42));
+    broker.notify_leadership(2, None);
 
     toggle_corruption(broker.directory.path());
-    broker.lead_with(3, &[ME, ME + 1]);
+    broker.become_leader_with_isr(3, &[ME, ME + 1]);
     broker.publish();
     let reported = broker.corrupt_partitions.recv().await.expect("the runtime lives");
     assert_eq!(reported.id, broker.partition.id);
     assert_eq!(broker.call(SumRequest::Sum).await, Err(Rejection::Loading));
 
     toggle_corruption(broker.directory.path());
-    assert_eq!(broker.call_loaded(SumRequest::Sum).await, Ok(42));
+    assert_eq!(broker.call_when_loaded(SumRequest::Sum).await, Ok(42));
 }
 
 #[tokio::test]
 async fn only_a_lenient_load_skips_corrupt_records() {
     let strict = Fixture::<true>::with_corrupt_log().await;
     let lenient = Broker::with_corrupt_log().await;
-    assert_eq!(lenient.call_loaded(SumRequest::Sum).await, Ok(1));
+    assert_eq!(lenient.call_when_loaded(SumRequest::Sum).await, Ok(1));
     assert_eq!(strict.call(SumRequest::Sum).await, Err(Rejection::Loading));
 }
 
@@ -327,12 +331,12 @@ async fn only_a_lenient_load_skips_corrupt_records() {
 async fn only_a_lenient_load_serves_unreplicated_records() {
     let mut strict = Fixture::<true>::with_unreplicated_log().await;
     let lenient = Broker::with_unreplicated_log().await;
-    assert_eq!(lenient.call_loaded(SumRequest::Sum).await, Ok(42));
+    assert_eq!(lenient.call_when_loaded(SumRequest::Sum).await, Ok(42));
     assert_eq!(strict.call(SumRequest::Sum).await, Err(Rejection::Loading));
 
-    strict.lead(3);
+    strict.become_leader(3);
     strict.publish();
-    assert_eq!(strict.call_loaded(SumRequest::Sum).await, Ok(42));
+    assert_eq!(strict.call_when_loaded(SumRequest::Sum).await, Ok(42));
 }
 
 #[tokio::test]
@@ -342,12 +346,12 @@ async fn a_topic_that_is_replaced_while_a_shard_loads_is_not_missed() {
     broker.publish();
     // Become the leader without publishing the new metadata image. The coordinator must keep
     // loading until that image is published.
-    broker.lead(1);
+    broker.become_leader(1);
     assert_eq!(broker.call(SumRequest::Topic).await, Err(Rejection::Loading));
     broker.replace_topic(2);
     broker.publish();
     broker.runtime.topics_deleted();
-    assert_eq!(broker.call_loaded(SumRequest::Topic).await, Ok(2));
+    assert_eq!(broker.call_when_loaded(SumRequest::Topic).await, Ok(2));
 
     broker.replace_topic(3);
     broker.publish();
@@ -360,12 +364,12 @@ async fn a_topic_that_is_replaced_while_a_shard_loads_is_not_missed() {
 #[tokio::test]
 async fn a_waiting_request_is_rejected_when_the_leadership_moves() {
     let mut broker = Broker::new();
-    broker.lead(1);
+    broker.become_leader(1);
     broker.publish();
-    assert_eq!(broker.call_loaded(SumRequest::Sum).await, Ok(0));
+    assert_eq!(broker.call_when_loaded(SumRequest::Sum).await, Ok(0));
     let resign = async {
         assert_eq!(broker.runtime.inspect(|shard| shard.alarm.is_some()).await, [true]);
-        broker.follow(2, None);
+        broker.notify_leadership(2, None);
     };
     let (reply, ()) = tokio::join!(broker.call(SumRequest::Wait(60_000)), resign);
     assert_eq!(reply, Err(Rejection::NotCoordinator));
@@ -373,15 +377,15 @@ async fn a_waiting_request_is_rejected_when_the_leadership_moves() {
 
 /// Makes this broker the leader, and returns a group coordinator that has loaded the partition.
 async fn load_groups(broker: &mut Broker, leader_epoch: i32) -> Runtime<Coordinator> {
-    broker.lead(leader_epoch);
-    broker.follow(leader_epoch, None);
+    broker.become_leader(leader_epoch);
+    broker.notify_leadership(leader_epoch, None);
     broker.publish();
-    let config = Config { group_initial_rebalance_delay_ms: 200, ..Config::kafka() };
+    let config = Config { group_initial_rebalance_delay_ms: 200, ..Config::kafka_defaults() };
     let calls = Arc::new(|job: Job| std::future::ready(job.run()).boxed());
     let groups =
         Runtime::<Coordinator>::new(config, broker.images.clone(), mpsc::channel(1).0, calls);
     let (id, leading) = (broker.partition.id.clone(), Some(broker.partition.clone()));
-    groups.follow(LeadershipChange { id, leader_epoch, leading });
+    groups.on_leadership_change(LeadershipChange { id, leader_epoch, leading });
     while groups.inspect(Coordinator::gauges).await.is_empty() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }

@@ -11,14 +11,14 @@ const REPAIR_MARGIN_SHARE: u64 = 10;
 
 /// Why a log is being copied into a log directory, which determines how much space must stay free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(super) enum CopyPurpose {
     /// Re-replicating a lost log. A tenth of the disk and the reserved space must stay free.
     Repair { reserved_bytes: u64 },
     /// A replica move that an operator requested. The move must leave free the same headroom that a
     /// full log directory must regain before it accepts writes again.
     Move,
-    /// Copying records to or from a stray (a log that is kept but not served). No extra space must
-    /// stay free, because the original records are removed afterwards.
+    /// Copying records to or from a stray. No extra space must stay free, because the original
+    /// records are removed afterwards.
     Stray,
 }
 
@@ -38,27 +38,27 @@ pub struct NoSpace {
 
 /// The disk space in one log directory that is still available for copying logs into it.
 #[derive(Debug)]
-pub(super) struct Budget {
+pub(super) struct SpaceBudget {
     directory: PathBuf,
     /// The available bytes, or `None` if not even an empty log may be added.
     spare_bytes: Option<u64>,
 }
 
-impl Budget {
+impl SpaceBudget {
     /// Computes the space available for copying logs: the disk's free bytes, minus the safety
     /// margin for `purpose`, minus `promised_bytes` (the space that copies in progress still need).
     pub(super) fn new(
         directory: &Path,
         disk: DiskSpace,
-        purpose: Purpose,
+        purpose: CopyPurpose,
         promised_bytes: u64,
     ) -> Self {
         let margin_bytes = match purpose {
-            Purpose::Repair { reserved_bytes } => {
+            CopyPurpose::Repair { reserved_bytes } => {
                 disk.total_bytes / REPAIR_MARGIN_SHARE + reserve::size_bytes(disk, reserved_bytes)
             }
-            Purpose::Move => reserve::headroom_bytes(disk),
-            Purpose::Stray => 0,
+            CopyPurpose::Move => reserve::headroom_bytes(disk),
+            CopyPurpose::Stray => 0,
         };
         let spare_bytes = match disk.total_bytes {
             // The disk's free space is unknown, so set no limit and rely on writes failing.
@@ -77,7 +77,7 @@ impl Budget {
         self.spare_bytes
     }
 
-    pub(super) fn spend(&mut self, bytes: u64) -> Result<(), NoSpace> {
+    pub(super) fn try_reserve(&mut self, bytes: u64) -> Result<(), NoSpace> {
         let remaining = self.spare_bytes.and_then(|it| it.checked_sub(bytes));
         self.spare_bytes = Some(remaining.ok_or_else(|| NoSpace {
             directory: self.directory.clone(),
@@ -90,14 +90,14 @@ impl Budget {
 
 /// Reserves `bytes` in the first candidate log directory with enough space, and returns its index
 /// into `budgets`. The error names the candidate with the most space.
-pub(super) fn spend_in_first(
-    budgets: &mut [Budget],
+pub(super) fn reserve_in_first_fitting(
+    budgets: &mut [SpaceBudget],
     candidates: &[usize],
     bytes: u64,
 ) -> Result<usize, NoSpace> {
     let mut errors = Vec::new();
     for at in candidates {
-        match budgets[*at].spend(bytes) {
+        match budgets[*at].try_reserve(bytes) {
             Ok(()) => return Ok(*at),
             Err(error) => errors.push(error),
         }
@@ -124,44 +124,52 @@ impl fmt::Display for ByteSize {
 mod tests {
     use super::*;
 
-    const REPAIR: Purpose = Purpose::Repair { reserved_bytes: 0 };
+    const REPAIR: CopyPurpose = CopyPurpose::Repair { reserved_bytes: 0 };
 
-    fn budget(directory: &str, free_bytes: u64, purpose: Purpose, promised_bytes: u64) -> Budget {
+    fn budget(
+        directory: &str,
+        free_bytes: u64,
+        purpose: CopyPurpose,
+        promised_bytes: u64,
+    ) -> SpaceBudget {
         let disk = DiskSpace { total_bytes: 1000, free_bytes };
-        Budget::new(Path::new(directory), disk, purpose, promised_bytes)
+        SpaceBudget::new(Path::new(directory), disk, purpose, promised_bytes)
     }
 
     #[test]
-    fn each_purpose_leaves_its_margin() {
+    fn each_copy_purpose_leaves_its_own_free_space_margin() {
         for (purpose, promised_bytes, largest) in [
             (REPAIR, 0, 320),
             (REPAIR, 300, 20),
-            (Purpose::Repair { reserved_bytes: 20 }, 0, 300),
-            (Purpose::Repair { reserved_bytes: 1 << 20 }, 0, 289),
-            (Purpose::Move, 70, 100),
-            (Purpose::Stray, 0, 420),
+            (CopyPurpose::Repair { reserved_bytes: 20 }, 0, 300),
+            (CopyPurpose::Repair { reserved_bytes: 1 << 20 }, 0, 289),
+            (CopyPurpose::Move, 70, 100),
+            (CopyPurpose::Stray, 0, 420),
         ] {
             let mut budget = budget("/a", 420, purpose, promised_bytes);
-            assert!(budget.spend(largest + 1).is_err(), "{purpose:?}");
-            assert_eq!(budget.spend(largest), Ok(()), "{purpose:?}");
-            assert!(budget.spend(1).is_err(), "{purpose:?}");
+            assert!(budget.try_reserve(largest + 1).is_err(), "{purpose:?}");
+            assert_eq!(budget.try_reserve(largest), Ok(()), "{purpose:?}");
+            assert!(budget.try_reserve(1).is_err(), "{purpose:?}");
         }
     }
 
     #[test]
-    fn nothing_fits_below_the_margin_and_everything_on_a_disk_without_a_size() {
-        assert!(budget("/a", 99, REPAIR, 0).spend(0).is_err());
-        assert!(Budget::empty(Path::new("/a")).spend(0).is_err());
+    fn no_copy_fits_below_the_margin_and_any_fits_if_the_disk_size_is_unknown() {
+        assert!(budget("/a", 99, REPAIR, 0).try_reserve(0).is_err());
+        assert!(SpaceBudget::empty(Path::new("/a")).try_reserve(0).is_err());
         let unknown = DiskSpace { total_bytes: 0, free_bytes: 0 };
-        assert_eq!(Budget::new(Path::new("/a"), unknown, REPAIR, 5).spend(1 << 40), Ok(()));
+        assert_eq!(
+            SpaceBudget::new(Path::new("/a"), unknown, REPAIR, 5).try_reserve(1 << 40),
+            Ok(())
+        );
     }
 
     #[test]
     fn copies_overflow_to_the_next_directory_until_none_has_space() {
         let mut budgets = [budget("/a", 500, REPAIR, 0), budget("/b", 450, REPAIR, 0)];
-        assert_eq!(spend_in_first(&mut budgets, &[1, 0], 300), Ok(1));
-        assert_eq!(spend_in_first(&mut budgets, &[1, 0], 300), Ok(0));
-        let error = spend_in_first(&mut budgets, &[0, 1], 20 << 20).unwrap_err();
+        assert_eq!(reserve_in_first_fitting(&mut budgets, &[1, 0], 300), Ok(1));
+        assert_eq!(reserve_in_first_fitting(&mut budgets, &[1, 0], 300), Ok(0));
+        let error = reserve_in_first_fitting(&mut budgets, &[0, 1], 20 << 20).unwrap_err();
         let expected = "it needs 20.0 MiB, but log directory /a can spare only 100 bytes";
         assert_eq!(error.to_string(), expected);
     }

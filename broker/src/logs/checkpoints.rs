@@ -15,9 +15,9 @@ use partition_log::stray::Summary;
 use partition_log::{HighWatermarks, Log, StorageError, checkpoint};
 
 /// The topic name and partition index, which are the key in the checkpoint files.
-pub type Name = (String, i32);
+pub type PartitionName = (String, i32);
 
-pub fn name_of(id: &TopicPartition) -> Name {
+pub fn name_of(id: &TopicPartition) -> PartitionName {
     (id.topic.to_string(), id.partition)
 }
 
@@ -44,7 +44,7 @@ impl CheckpointOffsets {
     /// The offsets to assume for a log without checkpoint entries. The recovery point is the start
     /// of the active segment, so that log recovery does not mistake gaps from compaction for lost
     /// data.
-    pub(super) fn unknown(summary: &Summary) -> Self {
+    pub(super) fn without_checkpoint(summary: &Summary) -> Self {
         Self { recovery_point: summary.active_base_offset, ..Self::default() }
     }
 
@@ -59,9 +59,9 @@ impl CheckpointOffsets {
 }
 
 /// The name of a checkpoint file, and the function that selects its offset for a replica.
-type File = (&'static str, fn(&CheckpointOffsets) -> Option<i64>);
+type CheckpointFile = (&'static str, fn(&CheckpointOffsets) -> Option<i64>);
 
-const FILES: [File; 4] = [
+const FILES: [CheckpointFile; 4] = [
     (checkpoint::HIGH_WATERMARKS, |checkpointed| Some(checkpointed.high_watermark)),
     (checkpoint::RECOVERY_POINTS, |checkpointed| Some(checkpointed.recovery_point)),
     (checkpoint::LOG_START_OFFSETS, |checkpointed| {
@@ -84,17 +84,17 @@ pub struct LogDirectory {
     /// if they are not recorded.
     pub(super) last_log_dirs: Option<Vec<Uuid>>,
     high_watermarks: Mutex<HighWatermarks>,
-    contents: Mutex<Contents>,
+    contents: Mutex<CheckpointState>,
 }
 
-struct Contents {
-    checkpointed: BTreeMap<Name, CheckpointOffsets>,
+struct CheckpointState {
+    checkpointed: BTreeMap<PartitionName, CheckpointOffsets>,
     /// Which of [`FILES`] have to be rewritten.
     stale: [bool; FILES.len()],
     /// Whether checkpoint entries were removed without an fsync, so that a power loss could bring
     /// them back.
     has_unsynced_removals: bool,
-    /// Whether writing the checkpoint files is postponed until [`LogDirectory::release`]. Files
+    /// Whether writing the checkpoint files is postponed until [`LogDirectory::allow_checkpoint_writes`]. Files
     /// written earlier in a new directory would have no entries for lost replicas, so the next
     /// startup would treat those replicas as new.
     defers_writes: bool,
@@ -108,7 +108,7 @@ impl LogDirectory {
     pub fn read(path: PathBuf, id: Uuid, boot_id: Option<Uuid>) -> Result<Self, CheckpointError> {
         let offsets = |name| checkpoint::read(&path, name);
         let clean_epoch = checkpoint::clean_shutdown(&path)?;
-        let mut checkpointed: BTreeMap<Name, CheckpointOffsets> = BTreeMap::new();
+        let mut checkpointed: BTreeMap<PartitionName, CheckpointOffsets> = BTreeMap::new();
         for (name, offset) in offsets(checkpoint::HIGH_WATERMARKS)? {
             checkpointed.entry(name).or_default().high_watermark = offset;
         }
@@ -130,7 +130,7 @@ impl LogDirectory {
             is_new,
             last_log_dirs: log_dirs.clone(),
             high_watermarks: Mutex::new(HighWatermarks::read(&path, boot_id)?),
-            contents: Mutex::new(Contents {
+            contents: Mutex::new(CheckpointState {
                 checkpointed,
                 stale: [true; FILES.len()],
                 has_unsynced_removals: false,
@@ -142,24 +142,24 @@ impl LogDirectory {
         })
     }
 
-    /// Removes the clean shutdown marker. Call it just before the first log is opened, so that a
-    /// startup that fails earlier leaves the marker intact.
-    pub fn begin(&self) -> Result<(), StorageError> {
+    /// Call it just before the first log is opened, so that a startup that fails earlier leaves the
+    /// marker intact.
+    pub fn remove_clean_shutdown_marker(&self) -> Result<(), StorageError> {
         checkpoint::clear_clean_shutdown(&self.path)
     }
 
     /// Allows the checkpoint files to be written, which is postponed during startup. Call it once
     /// the broker has its replica assignments from the metadata, and has searched for the log of
     /// each replica.
-    pub(super) fn release(&self) {
+    pub(super) fn allow_checkpoint_writes(&self) {
         self.lock().defers_writes = false;
     }
 
-    fn lock(&self) -> MutexGuard<'_, Contents> {
+    fn lock(&self) -> MutexGuard<'_, CheckpointState> {
         locks::strict::lock(&self.contents)
     }
 
-    pub(super) fn path_of(&self, (topic, partition): &Name) -> PathBuf {
+    pub(super) fn path_of(&self, (topic, partition): &PartitionName) -> PathBuf {
         self.path.join(format!("{topic}-{partition}"))
     }
 
@@ -188,22 +188,22 @@ impl LogDirectory {
         self.lock().log_dirs.as_deref() == Some(ids)
     }
 
-    pub(super) fn checkpointed(&self, name: &Name) -> Option<CheckpointOffsets> {
+    pub(super) fn checkpointed(&self, name: &PartitionName) -> Option<CheckpointOffsets> {
         self.lock().checkpointed.get(name).copied()
     }
 
     /// Stores the offsets that `replicas` returns, and writes the files that change.
     ///
-    /// `replicas` runs under the lock that [`LogDirectory::forget`] takes, so a replica that is
+    /// `replicas` runs under the lock that [`LogDirectory::remove_entries`] takes, so a replica that is
     /// removed concurrently does not get its entry back.
     pub(super) fn write(
         &self,
-        replicas: impl FnOnce() -> Vec<(Name, CheckpointOffsets)>,
+        replicas: impl FnOnce() -> Vec<(PartitionName, CheckpointOffsets)>,
     ) -> Result<(), StorageError> {
         let mut contents = self.lock();
         for (name, now) in replicas() {
             let before = contents.checkpointed.insert(name, now);
-            contents.compare(before.as_ref(), Some(&now));
+            contents.mark_stale_files(before.as_ref(), Some(&now));
         }
         contents.write(&self.path)
     }
@@ -212,7 +212,7 @@ impl LogDirectory {
     /// start does not treat them as new and empty.
     pub(super) fn record_lost(
         &self,
-        lost: &[(Name, CheckpointOffsets)],
+        lost: &[(PartitionName, CheckpointOffsets)],
     ) -> Result<(), StorageError> {
         let mut lost = lost.to_vec();
         lost.retain(|(name, _)| {
@@ -229,14 +229,17 @@ impl LogDirectory {
     }
 
     /// Durably removes the entries whose names match `gone`.
-    pub(super) fn forget(&self, gone: impl Fn(&Name) -> bool) -> Result<(), StorageError> {
+    pub(super) fn remove_entries(
+        &self,
+        gone: impl Fn(&PartitionName) -> bool,
+    ) -> Result<(), StorageError> {
         let mut contents = self.lock();
         let removed: Vec<CheckpointOffsets> = contents
             .checkpointed
             .extract_if(.., |name, _| gone(name))
             .map(|(_, checkpointed)| checkpointed)
             .collect();
-        removed.iter().for_each(|before| contents.compare(Some(before), None));
+        removed.iter().for_each(|before| contents.mark_stale_files(Some(before), None));
         // Remember that the removed entries still need an fsync. If the write below fails on a full
         // disk, a periodic checkpoint may later rewrite the files without one.
         contents.has_unsynced_removals |= !removed.is_empty();
@@ -251,10 +254,14 @@ impl LogDirectory {
     }
 }
 
-impl Contents {
+impl CheckpointState {
     /// Compares a replica's old and new offsets, and marks the checkpoint files that need
     /// rewriting.
-    fn compare(&mut self, before: Option<&CheckpointOffsets>, now: Option<&CheckpointOffsets>) {
+    fn mark_stale_files(
+        &mut self,
+        before: Option<&CheckpointOffsets>,
+        now: Option<&CheckpointOffsets>,
+    ) {
         for ((_, offset_of), stale) in FILES.iter().zip(&mut self.stale) {
             *stale |= before.and_then(offset_of) != now.and_then(offset_of);
         }
@@ -281,7 +288,7 @@ impl Contents {
 mod tests {
     use super::*;
 
-    fn name(topic: &str) -> Name {
+    fn name(topic: &str) -> PartitionName {
         (topic.to_owned(), 0)
     }
 
@@ -292,7 +299,7 @@ mod tests {
         let read =
             || LogDirectory::read(temp_dir.path().to_owned(), Uuid::nil(), None).expect("readable");
         assert_eq!((read().clean_epoch, read().clean_epoch), (Some(7), Some(7)));
-        read().begin().expect("removed");
+        read().remove_clean_shutdown_marker().expect("removed");
         assert_eq!(read().clean_epoch, None);
     }
 
@@ -308,7 +315,7 @@ mod tests {
         open().write(|| vec![(name("early"), CheckpointOffsets::default())]).expect("held back");
         let directory = open();
         assert!(directory.is_new, "it stays new until the broker has looked");
-        directory.release();
+        directory.allow_checkpoint_writes();
         let checkpointed = CheckpointOffsets {
             high_watermark: 50,
             recovery_point: 45,
@@ -319,7 +326,7 @@ mod tests {
         directory.write(|| replicas.to_vec()).expect("written");
         let lost = ["lost", "kept"].map(|topic| (name(topic), CheckpointOffsets::LOST));
         directory.record_lost(&lost).expect("written");
-        directory.forget(|it| it.0 == "deleted").expect("written");
+        directory.remove_entries(|it| it.0 == "deleted").expect("written");
 
         let directory = open();
         assert!(!directory.is_new);

@@ -27,7 +27,7 @@ const DROP_BACKOFF_MS_MAX: i64 = 600_000;
 
 /// Why re-replicating a lost log from its leader is postponed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Deferral {
+pub enum DeferralReason {
     #[error("its log was lost; it is copied once its leader has reported the size, if it fits")]
     Unsized,
     #[error(
@@ -46,7 +46,7 @@ pub enum Deferral {
 #[derive(Default)]
 struct RepairCopy {
     /// Why re-replication is postponed, or `None` while it is running.
-    deferral: Option<Deferral>,
+    deferral: Option<DeferralReason>,
     /// The size of the leader's log.
     leader_bytes: Option<u64>,
     /// The earliest time at which to ask the leader for the size of its log.
@@ -67,7 +67,7 @@ impl RepairCopies {
     }
 
     /// Applies `change` to the re-replication state of a lost replica, creating it if needed.
-    fn change<T>(&self, key: ReplicaKey, change: impl FnOnce(&mut RepairCopy) -> T) -> T {
+    fn update<T>(&self, key: ReplicaKey, change: impl FnOnce(&mut RepairCopy) -> T) -> T {
         let changed = change(self.lock().entry(key).or_default());
         self.size_needed.notify_one();
         changed
@@ -97,9 +97,9 @@ impl RepairCopies {
     }
 
     /// The lost replicas whose leaders should be asked for their log size now, in order.
-    pub fn due_for_size(&self, now_ms: i64) -> Vec<ReplicaKey> {
+    pub fn due_for_size_request(&self, now_ms: i64) -> Vec<ReplicaKey> {
         let copies = self.lock();
-        let due = copies.iter().filter(|(_, it)| it.is_due_for_size(now_ms));
+        let due = copies.iter().filter(|(_, it)| it.is_due_for_size_request(now_ms));
         due.map(|(key, _)| *key).collect()
     }
 
@@ -108,28 +108,29 @@ impl RepairCopies {
     pub fn set_sizes(&self, sizes: Vec<(ReplicaKey, Option<u64>)>, now_ms: i64) {
         let mut copies = self.lock();
         for (key, leader_bytes) in sizes {
-            let Some(copy) = copies.get_mut(&key).filter(|it| it.is_due_for_size(now_ms)) else {
+            let Some(copy) = copies.get_mut(&key).filter(|it| it.is_due_for_size_request(now_ms))
+            else {
                 continue;
             };
             (copy.leader_bytes, copy.request_at_ms) = (leader_bytes, now_ms + RETRY_MS);
             if leader_bytes.is_some() && copy.deferral.is_some() {
-                self.request_open();
+                self.request_open_retry();
             }
         }
     }
 
     /// Waits until a lost replica may need the size of its leader's log.
-    pub async fn size_needed(&self) {
+    pub async fn wait_for_size_request(&self) {
         self.size_needed.notified().await;
     }
 
     /// Waits until it is time to retry re-replicating a lost log, usually because the leader has
     /// reported its log size.
-    pub async fn open_due(&self) {
+    pub async fn wait_for_open_retry(&self) {
         self.open_due.notified().await;
     }
 
-    pub fn request_open(&self) {
+    pub fn request_open_retry(&self) {
         self.open_due.notify_one();
     }
 
@@ -146,30 +147,35 @@ impl RepairCopies {
 
     /// Postpones re-replication of a lost log until the size of the leader's log is known. Returns
     /// the latest reason for the postponement.
-    pub(super) fn await_size(&self, key: ReplicaKey) -> Deferral {
-        self.change(key, |copy| copy.deferral.get_or_insert(Deferral::Unsized).clone())
+    pub(super) fn defer_for_leader_size(&self, key: ReplicaKey) -> DeferralReason {
+        self.update(key, |copy| copy.deferral.get_or_insert(DeferralReason::Unsized).clone())
     }
 
     /// Postpones re-replication of a lost log until there is disk space. Returns false if it was
     /// already postponed for lack of space.
-    pub(super) fn await_space(&self, key: ReplicaKey, error: NoSpace) -> bool {
-        let before = self.change(key, |copy| copy.deferral.replace(Deferral::NoSpace(error)));
-        !matches!(before, Some(Deferral::NoSpace(_)))
+    pub(super) fn defer_for_space(&self, key: ReplicaKey, error: NoSpace) -> bool {
+        let before = self.update(key, |copy| copy.deferral.replace(DeferralReason::NoSpace(error)));
+        !matches!(before, Some(DeferralReason::NoSpace(_)))
     }
 
     /// Marks a lost replica as being re-replicated. `leader_bytes` is the size of the leader's log,
     /// or `None` if re-replication began before a restart.
     pub(super) fn start(&self, key: ReplicaKey, leader_bytes: Option<u64>) {
-        self.change(key, |copy| (copy.deferral, copy.leader_bytes) = (None, leader_bytes));
+        self.update(key, |copy| (copy.deferral, copy.leader_bytes) = (None, leader_bytes));
     }
 
     /// Backs off after a partly re-replicated log was deleted from `directory` to free space.
-    pub(super) fn dropped(&self, key: ReplicaKey, directory: PathBuf, now_ms: i64) -> Deferral {
-        self.change(key, |copy| {
+    pub(super) fn back_off_after_drop(
+        &self,
+        key: ReplicaKey,
+        directory: PathBuf,
+        now_ms: i64,
+    ) -> DeferralReason {
+        self.update(key, |copy| {
             copy.drop_backoff_ms =
                 (2 * copy.drop_backoff_ms).clamp(DROP_BACKOFF_MS, DROP_BACKOFF_MS_MAX);
             (copy.leader_bytes, copy.request_at_ms) = (None, now_ms + copy.drop_backoff_ms);
-            copy.deferral.insert(Deferral::Dropped(directory)).clone()
+            copy.deferral.insert(DeferralReason::Dropped(directory)).clone()
         })
     }
 
@@ -179,7 +185,7 @@ impl RepairCopies {
 }
 
 impl RepairCopy {
-    fn is_due_for_size(&self, now_ms: i64) -> bool {
+    fn is_due_for_size_request(&self, now_ms: i64) -> bool {
         self.leader_bytes.is_none() && self.request_at_ms <= now_ms
     }
 }
@@ -193,14 +199,14 @@ mod tests {
     const KEY: ReplicaKey = (Uuid::nil(), 0);
 
     fn assert_due_at(copies: &RepairCopies, due_ms: i64) {
-        assert!(copies.due_for_size(due_ms - 1).is_empty());
-        assert_eq!(copies.due_for_size(due_ms), [KEY]);
+        assert!(copies.due_for_size_request(due_ms - 1).is_empty());
+        assert_eq!(copies.due_for_size_request(due_ms), [KEY]);
     }
 
     #[test]
-    fn each_attempt_uses_a_new_size() {
+    fn each_attempt_needs_a_fresh_leader_log_size() {
         let copies = RepairCopies::default();
-        assert_eq!(copies.await_size(KEY), Deferral::Unsized);
+        assert_eq!(copies.defer_for_leader_size(KEY), DeferralReason::Unsized);
         copies.set_sizes(vec![(KEY, None)], 1_000);
         assert_due_at(&copies, 1_000 + RETRY_MS);
         copies.set_sizes(vec![(KEY, Some(7))], 2_000);
@@ -214,10 +220,10 @@ mod tests {
         for backoff_s in [10, 20, 40, 80, 160, 320, 600, 600] {
             copies.start(KEY, Some(7));
             assert_eq!(copies.running(), [(KEY, 7)]);
-            let deferral = copies.dropped(KEY, "/a".into(), 0);
+            let deferral = copies.back_off_after_drop(KEY, "/a".into(), 0);
             // A late response with the leader's log size must not shorten the backoff.
             copies.set_sizes(vec![(KEY, Some(7))], 1);
-            assert_eq!(copies.await_size(KEY), deferral);
+            assert_eq!(copies.defer_for_leader_size(KEY), deferral);
             assert_due_at(&copies, backoff_s * 1_000);
         }
     }

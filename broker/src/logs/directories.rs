@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use metadata::Uuid;
 use partition_log::{Host, StorageError};
 
-use super::checkpoints::{CheckpointOffsets, LogDirectory, Name};
+use super::checkpoints::{CheckpointOffsets, LogDirectory, PartitionName};
 use super::health::DiskHealth;
 use super::placement::{Placement, ReplicaKey};
 
@@ -66,7 +66,7 @@ impl Directories {
     }
 
     /// The directories that have not failed.
-    pub fn working(&self) -> impl Iterator<Item = (usize, &LogDirectory)> {
+    pub fn healthy(&self) -> impl Iterator<Item = (usize, &LogDirectory)> {
         self.iter().enumerate().filter(|(at, _)| !self.health.has_failed(*at))
     }
 
@@ -77,8 +77,7 @@ impl Directories {
         in_use.into_iter().map(|at| (at, &self[at]))
     }
 
-    /// The indexes of the failed log directories whose logs have yet to be closed.
-    pub fn awaiting_retirement(&self) -> Vec<usize> {
+    pub fn failed_with_open_logs(&self) -> Vec<usize> {
         let mut failed = self.health.failed_directories();
         failed.retain(|at| self.placement().in_use().contains(at));
         failed
@@ -100,12 +99,12 @@ impl Directories {
     }
 
     /// The replicas in failed directories that the controller may not have marked offline yet.
-    pub fn unconfirmed(&self) -> Vec<ReplicaKey> {
+    pub fn unconfirmed_offline(&self) -> Vec<ReplicaKey> {
         self.lock_lost().iter().filter(|(_, it)| !it.is_confirmed).map(|(key, _)| *key).collect()
     }
 
     /// Records that the controller has marked a replica in a failed directory as offline.
-    pub fn confirm(&self, key: ReplicaKey) {
+    pub fn confirm_offline(&self, key: ReplicaKey) {
         self.lock_lost().entry(key).and_modify(|it| it.is_confirmed = true);
     }
 
@@ -133,7 +132,7 @@ impl Directories {
 
     /// Takes the lock that keeps replicas from moving between log directories. Take it before any
     /// other synchronous lock.
-    pub fn hold_placement(&self) -> MutexGuard<'_, ()> {
+    pub fn lock_moves(&self) -> MutexGuard<'_, ()> {
         locks::strict::lock(&self.moves)
     }
 
@@ -153,27 +152,31 @@ impl Directories {
 
     /// Whether this log directory was unused during the broker's previous run, for example because
     /// its disk had failed.
-    pub(super) fn was_left_out(&self, directory: &LogDirectory) -> bool {
-        self.last_lists().any(|ids| !ids.contains(&directory.id))
+    pub(super) fn was_unused_last_run(&self, directory: &LogDirectory) -> bool {
+        self.previous_log_dir_lists().any(|ids| !ids.contains(&directory.id))
     }
 
     /// Whether a log directory is missing: one in `log.dirs` is offline, or the previous run had
     /// more directories.
-    pub(super) fn are_fewer(&self) -> bool {
-        !self.offline().is_empty() || self.last_lists().any(|ids| ids.len() > self.len())
+    pub(super) fn is_any_missing(&self) -> bool {
+        !self.offline().is_empty()
+            || self.previous_log_dir_lists().any(|ids| ids.len() > self.len())
     }
 
-    fn last_lists(&self) -> impl Iterator<Item = &Vec<Uuid>> {
+    fn previous_log_dir_lists(&self) -> impl Iterator<Item = &Vec<Uuid>> {
         self.iter().filter_map(|it| it.last_log_dirs.as_ref())
     }
 
     /// Durably removes the checkpoint entries of the partitions in `names` from every log
     /// directory. Reports any errors, and returns them keyed by directory index, because a leftover
     /// entry affects only a log in the same directory.
-    pub(super) fn forget(&self, names: &BTreeSet<Name>) -> BTreeMap<usize, StorageError> {
+    pub(super) fn remove_checkpoint_entries(
+        &self,
+        names: &BTreeSet<PartitionName>,
+    ) -> BTreeMap<usize, StorageError> {
         let mut errors = BTreeMap::new();
         for (at, directory) in self.in_use().filter(|_| !names.is_empty()) {
-            if let Err(error) = directory.forget(|name| names.contains(name)) {
+            if let Err(error) = directory.remove_entries(|name| names.contains(name)) {
                 self.health.report(&error);
                 errors.insert(at, error);
             }
@@ -183,8 +186,8 @@ impl Directories {
 
     /// Writes placeholder checkpoint entries for replicas whose logs are missing, so that the next
     /// start does not treat them as new and empty. Uses the first log directory with space.
-    pub(super) fn record_lost(&self, lost: &[(Name, CheckpointOffsets)]) {
-        let mut order: Vec<usize> = self.working().map(|(at, _)| at).collect();
+    pub(super) fn record_lost(&self, lost: &[(PartitionName, CheckpointOffsets)]) {
+        let mut order: Vec<usize> = self.healthy().map(|(at, _)| at).collect();
         order.sort_by_key(|at| !self.health.has_space(*at));
         for at in order {
             match self[at].record_lost(lost) {
@@ -216,8 +219,8 @@ impl Directories {
 
     /// Frees the high watermark file slots of the replicas that are no longer assigned to this
     /// broker.
-    pub(super) fn release_slots(&self, has_left: impl Fn(&ReplicaKey) -> bool) {
-        for (_, directory) in self.working() {
+    pub(super) fn release_high_watermark_slots(&self, has_left: impl Fn(&ReplicaKey) -> bool) {
+        for (_, directory) in self.healthy() {
             if let Err(error) = directory.high_watermarks().release(&has_left) {
                 self.health.report(&error);
             }

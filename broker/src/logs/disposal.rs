@@ -1,24 +1,24 @@
-//! Disposes of logs that this broker no longer serves. A log is deleted if [`Proofs`] shows that
+//! Disposes of logs that this broker no longer serves. A log is deleted if [`DeletionProofIndex`] shows that
 //! this is safe. Otherwise it becomes a stray: a log that stays on disk but is not served.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use metadata::deletion_proof::{self, Assignments};
+use metadata::deletion_proof::{self, AssignmentChange};
 use metadata::{BrokerId, ClusterImage, DeletionProof, Record, TopicPartition, Uuid};
 use partition_log::stray::{self, Summary};
 use partition_log::{DeletedLog, Log, PartitionDirectory, StorageError};
-use replica_state::{Disposal, Proofs, UnassignedLog};
+use replica_state::{DeletionProofIndex, LogDisposition, UnassignedLog};
 use strays::Reason;
 
-use super::checkpoints::{CheckpointOffsets, LogDirectory, Name, name_of};
+use super::checkpoints::{CheckpointOffsets, LogDirectory, PartitionName, name_of};
 use super::directories::Directories;
 use super::placement::ReplicaKey;
 use super::stray_store::{StrayStore, names_in, remove_files};
 
 /// The parts of a metadata update that show which topics and replicas were removed on purpose. The
 /// broker uses them, together with the metadata image, to decide which logs are safe to delete.
-pub struct Evidence<'a> {
+pub struct DeletionEvidence<'a> {
     /// The previous metadata image, if it came from the same controller on the same stream. A topic
     /// or replica that has disappeared since that image was removed on purpose, not lost.
     pub continues: Option<&'a ClusterImage>,
@@ -38,8 +38,8 @@ pub struct ClosedLog {
 }
 
 impl ClosedLog {
-    pub(super) fn into_departure(self) -> Departure {
-        Departure {
+    pub(super) fn into_log_to_dispose(self) -> LogToDispose {
+        LogToDispose {
             directory: self.directory,
             name: name_of(&self.id),
             reason: Reason::Unassigned,
@@ -49,11 +49,11 @@ impl ClosedLog {
     }
 }
 
-/// The directory of a closed log that must be deleted, or renamed and kept unserved (a stray).
-pub(super) struct Departure {
+/// The directory of a closed log that must be deleted, or renamed to a stray.
+pub(super) struct LogToDispose {
     /// The index of the log directory that contains the log.
     directory: usize,
-    name: Name,
+    name: PartitionName,
     /// The reason to record if the log is kept on disk instead of being deleted.
     reason: Reason,
     checkpointed: Option<CheckpointOffsets>,
@@ -61,12 +61,12 @@ pub(super) struct Departure {
     summary: Option<Summary>,
 }
 
-impl Departure {
+impl LogToDispose {
     /// Describes a log to dispose of that was never opened. `at` is the index of `directory`.
     pub(super) fn of_unopened(
         at: usize,
         directory: &LogDirectory,
-        name: Name,
+        name: PartitionName,
         reason: Reason,
     ) -> Self {
         let checkpointed = directory.checkpointed(&name);
@@ -74,14 +74,14 @@ impl Departure {
     }
 }
 
-pub struct Disposer {
+pub struct LogDisposer {
     me: BrokerId,
     directories: Arc<Directories>,
     strays: Arc<StrayStore>,
-    proofs: Mutex<Proofs>,
+    proofs: Mutex<DeletionProofIndex>,
 }
 
-impl Disposer {
+impl LogDisposer {
     pub(super) fn new(
         me: BrokerId,
         directories: Arc<Directories>,
@@ -90,28 +90,32 @@ impl Disposer {
         Self { me, directories, strays, proofs: Mutex::default() }
     }
 
-    fn proofs(&self) -> MutexGuard<'_, Proofs> {
+    fn proofs(&self) -> MutexGuard<'_, DeletionProofIndex> {
         locks::strict::lock(&self.proofs)
     }
 
-    /// The leader epoch of a partition's last unclean election.
-    pub fn unclean_epoch(&self, (topic_id, partition): ReplicaKey) -> Option<i32> {
-        self.proofs().unclean_epoch(topic_id, partition)
+    pub fn last_unclean_election_epoch(&self, (topic_id, partition): ReplicaKey) -> Option<i32> {
+        self.proofs().last_unclean_election_epoch(topic_id, partition)
     }
 
     /// Collects the evidence in a metadata update that allows logs to be deleted. Call it before
     /// the update is applied.
-    pub fn learn(&self, image: &ClusterImage, records: &[Record], evidence: &Evidence<'_>) {
+    pub fn record_evidence(
+        &self,
+        image: &ClusterImage,
+        records: &[Record],
+        evidence: &DeletionEvidence<'_>,
+    ) {
         let me = self.me;
         let mut proofs = self.proofs();
         // Rebuild the index of deletion records from the image if it is too large, or if a new
         // metadata stream has started. A disaster recovery of the metadata may have undone
         // deletions that the previous controller reported.
-        if evidence.continues.is_none() || proofs.is_full() {
-            *proofs = Proofs::of(image, me);
+        if evidence.continues.is_none() || proofs.needs_rebuild() {
+            *proofs = DeletionProofIndex::of(image, me);
         }
         let derived = evidence.continues.map(|before| {
-            deletion_proof::derive(before, records, Assignments::between(before, image))
+            deletion_proof::derive(before, records, AssignmentChange::between(before, image))
         });
         let stored = records.iter().filter_map(|record| match record {
             Record::DeletionProof(deletion_proof) => Some(deletion_proof),
@@ -123,17 +127,17 @@ impl Disposer {
         }
     }
 
-    /// Deletes each log in `departures`, or renames it to a stray (kept but not served). If that
-    /// fails, the log's directory stays in place and blocks a new log of the same name.
-    pub(super) fn dispose(&self, image: &ClusterImage, departures: &[Departure]) {
+    /// Deletes each log in `departures`, or renames it to a stray. If that fails, the log's
+    /// directory stays in place and blocks a new log of the same name.
+    pub(super) fn dispose(&self, image: &ClusterImage, departures: &[LogToDispose]) {
         for (at, directory) in self.directories.iter().enumerate() {
             let here = || departures.iter().filter(|it| it.directory == at);
-            let names: BTreeSet<&Name> = here().map(|it| &it.name).collect();
+            let names: BTreeSet<&PartitionName> = here().map(|it| &it.name).collect();
             // Remove the checkpoint entries before the logs, so that they cannot apply to a future
             // topic of the same name. Continue if that fails, because deleting the logs is what
             // frees a full disk.
             if !names.is_empty()
-                && let Err(error) = directory.forget(|name| names.contains(name))
+                && let Err(error) = directory.remove_entries(|name| names.contains(name))
             {
                 self.directories.health().report(&error);
             }
@@ -145,8 +149,12 @@ impl Disposer {
         }
     }
 
-    fn dispose_of(&self, image: &ClusterImage, departure: &Departure) -> Result<(), StorageError> {
-        let Departure { directory, name, reason, checkpointed, summary } = departure;
+    fn dispose_of(
+        &self,
+        image: &ClusterImage,
+        departure: &LogToDispose,
+    ) -> Result<(), StorageError> {
+        let LogToDispose { directory, name, reason, checkpointed, summary } = departure;
         let path = self.directories[*directory].path_of(name);
         if !path.exists() {
             return Ok(());
@@ -158,11 +166,13 @@ impl Disposer {
             .filter(|_| *reason == Reason::Unassigned);
         match unassigned {
             Some(id) if self.proofs().is_deleted(image, id) => {
-                return delete(partition_log::Reason::TopicDeleted);
+                return delete(partition_log::RemovalReason::TopicDeleted);
             }
             // Delete an empty log. If its topic may have been lost from the metadata (`unassigned`
             // is set), keep the log instead, as evidence that the partition existed.
-            None if stray::is_blank(&path) => return delete(partition_log::Reason::Empty),
+            None if stray::is_never_written(&path) => {
+                return delete(partition_log::RemovalReason::Empty);
+            }
             _ => {}
         }
         // Treat an unreadable log as possibly the last copy of committed records.
@@ -181,12 +191,13 @@ impl Disposer {
                 let recorded = unassigned.and_then(|id| {
                     self.directories[*directory]
                         .high_watermarks()
-                        .of_closed((id, name.1), last_epoch)
+                        .high_watermark_of_closed_log((id, name.1), last_epoch)
                 });
-                let mut checkpointed = checkpointed.unwrap_or(CheckpointOffsets::unknown(&summary));
+                let mut checkpointed =
+                    checkpointed.unwrap_or(CheckpointOffsets::without_checkpoint(&summary));
                 checkpointed.high_watermark =
                     checkpointed.high_watermark.max(recorded.unwrap_or(0)).min(summary.end_offset);
-                self.strays.set_aside(&path, name.clone(), *reason, summary, checkpointed)
+                self.strays.rename_to_stray(&path, name.clone(), *reason, summary, checkpointed)
             }
         }
     }
@@ -195,15 +206,15 @@ impl Disposer {
         &self,
         image: &ClusterImage,
         log: &UnassignedLog,
-    ) -> Option<partition_log::Reason> {
-        match self.proofs().disposal(image, self.me, log) {
-            Disposal::TopicDeleted => Some(partition_log::Reason::TopicDeleted),
-            Disposal::Reassigned => Some(partition_log::Reason::Reassigned),
-            Disposal::Keep => None,
+    ) -> Option<partition_log::RemovalReason> {
+        match self.proofs().disposition(image, self.me, log) {
+            LogDisposition::TopicDeleted => Some(partition_log::RemovalReason::TopicDeleted),
+            LogDisposition::Reassigned => Some(partition_log::RemovalReason::Reassigned),
+            LogDisposition::Keep => None,
         }
     }
 
-    /// Deletes the strays (logs kept but not served) that the metadata now proves safe to delete.
+    /// Deletes the strays that the metadata now proves safe to delete.
     pub fn delete_proven_strays(&self, image: &ClusterImage) {
         let proven = self.strays.filter_map(|entry| {
             let stray = &entry.stray;
@@ -224,7 +235,11 @@ impl Disposer {
 
     /// At startup: disposes of every log that is not `assigned`, and finishes interrupted
     /// deletions.
-    pub(super) fn sweep(&self, image: &ClusterImage, assigned: &BTreeSet<Name>) {
+    pub(super) fn dispose_unassigned(
+        &self,
+        image: &ClusterImage,
+        assigned: &BTreeSet<PartitionName>,
+    ) {
         let mut departures = Vec::new();
         for (at, directory) in self.directories.iter().enumerate() {
             for file in names_in(&directory.path) {
@@ -234,16 +249,16 @@ impl Disposer {
                         let name = (topic, partition);
                         if !assigned.contains(&name) && path.is_dir() {
                             let reason = Reason::Unassigned;
-                            departures.push(Departure::of_unopened(at, directory, name, reason));
+                            departures.push(LogToDispose::of_unopened(at, directory, name, reason));
                         }
                     }
                     Some(PartitionDirectory::Deleted) if path.is_dir() => {
-                        remove_files(DeletedLog::left_at(path))
+                        remove_files(DeletedLog::from_renamed_directory(path))
                     }
                     _ => {}
                 }
             }
-            if let Err(error) = directory.forget(|name| !assigned.contains(name)) {
+            if let Err(error) = directory.remove_entries(|name| !assigned.contains(name)) {
                 self.directories.health().report(&error);
             }
         }

@@ -15,7 +15,7 @@ use mutants::RecoveryPath;
 use partition_log::{DiskSpace, Host, StorageError, reserve};
 use tokio::sync::watch;
 
-use super::budget::{Budget, ByteSize, Purpose};
+use super::budget::{ByteSize, CopyPurpose, SpaceBudget};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum State {
@@ -137,7 +137,7 @@ impl DiskHealth {
     }
 
     /// The indexes of the log directories that have been declared full.
-    pub fn full(&self) -> Vec<usize> {
+    pub fn full_directories(&self) -> Vec<usize> {
         self.status.borrow().in_state(&State::Full)
     }
 
@@ -151,8 +151,8 @@ impl DiskHealth {
     }
 
     /// The indexes of the log directories in which a write has just run out of space. The caller
-    /// must either free space and call [`Self::take_reserve`], or call [`Self::declare_full`].
-    pub fn exhausted(&self) -> Vec<usize> {
+    /// must either free space and call [`Self::allocate_reserve`], or call [`Self::declare_full`].
+    pub fn exhausted_directories(&self) -> Vec<usize> {
         let status = self.status.borrow();
         let is_exhausted = |at: &usize| matches!(status.states[*at], State::Exhausted { .. });
         (0..status.states.len()).filter(is_exhausted).collect()
@@ -169,17 +169,23 @@ impl DiskHealth {
 
     /// The disk space in a log directory that is available for re-replicating lost logs.
     /// `promised_bytes` is the space that running re-replications still need.
-    pub(super) fn repair_budget(&self, directory: usize, promised_bytes: u64) -> Budget {
-        let purpose = Purpose::Repair { reserved_bytes: self.reserved_bytes };
+    pub(super) fn repair_budget(&self, directory: usize, promised_bytes: u64) -> SpaceBudget {
+        let purpose = CopyPurpose::Repair { reserved_bytes: self.reserved_bytes };
         self.budget(directory, purpose, promised_bytes)
     }
 
-    pub(super) fn budget(&self, directory: usize, purpose: Purpose, promised_bytes: u64) -> Budget {
+    pub(super) fn budget(
+        &self,
+        directory: usize,
+        purpose: CopyPurpose,
+        promised_bytes: u64,
+    ) -> SpaceBudget {
         let path = &self.directories[directory];
-        if purpose != Purpose::Stray && !self.has_space(directory) || self.has_failed(directory) {
-            return Budget::empty(path);
+        if purpose != CopyPurpose::Stray && !self.has_space(directory) || self.has_failed(directory)
+        {
+            return SpaceBudget::empty(path);
         }
-        Budget::new(path, self.disk_space_or_unknown(directory), purpose, promised_bytes)
+        SpaceBudget::new(path, self.disk_space_or_unknown(directory), purpose, promised_bytes)
     }
 
     /// Reports a failed write that left the files consistent. A lack of space or resources is
@@ -192,12 +198,12 @@ impl DiskHealth {
             return self.fail(error);
         }
         match self.containing(&error.path) {
-            Some(at) => self.exhaust(at, error),
-            None => (0..self.directories.len()).for_each(|at| self.exhaust(at, error)),
+            Some(at) => self.mark_exhausted(at, error),
+            None => (0..self.directories.len()).for_each(|at| self.mark_exhausted(at, error)),
         }
     }
 
-    fn exhaust(&self, directory: usize, error: &StorageError) {
+    fn mark_exhausted(&self, directory: usize, error: &StorageError) {
         if !self.has_space(directory) {
             return;
         }
@@ -247,9 +253,9 @@ impl DiskHealth {
 
     /// Allocates a directory's reserved space (`janus.log.dir.reserved.bytes`). If the directory
     /// was out of space and this succeeds, it is writable again. Blocks.
-    pub fn take_reserve(&self, directory: usize) {
+    pub fn allocate_reserve(&self, directory: usize) {
         let (path, was_full) = (&self.directories[directory], !self.has_space(directory));
-        if let Err(error) = reserve::take(self.host, path, self.reserved_bytes, was_full) {
+        if let Err(error) = reserve::allocate(self.host, path, self.reserved_bytes, was_full) {
             return self.report(&error);
         }
         if was_full && self.set_unless_failed(directory, State::Available) {
@@ -314,7 +320,7 @@ impl DiskHealth {
     }
 
     /// Returns when a disk failure must end the process, with the path and the error.
-    pub async fn failed(&self) -> (PathBuf, String) {
+    pub async fn wait_for_fatal_failure(&self) -> (PathBuf, String) {
         let mut status = self.subscribe();
         let failure =
             status.wait_for(DiskStatus::has_failed).await.ok().and_then(|it| it.failure.clone());
@@ -341,16 +347,16 @@ mod tests {
             (is_writable, health.status.borrow().is_read_only())
         };
         health.report(&error(&paths[1], io::ErrorKind::StorageFull));
-        assert_eq!((state(), health.exhausted()), (([false, false], false), vec![1]));
+        assert_eq!((state(), health.exhausted_directories()), (([false, false], false), vec![1]));
         health.declare_full(1);
-        assert_eq!((state(), health.full()), (([false, false], true), vec![1]));
+        assert_eq!((state(), health.full_directories()), (([false, false], true), vec![1]));
         health.set_per_directory(true);
         assert_eq!(state(), ([true, false], false));
 
         health.report(&error(&paths[0], io::ErrorKind::QuotaExceeded));
         health.declare_full(0);
         assert_eq!(state(), ([false, false], true));
-        health.take_reserve(1);
+        health.allocate_reserve(1);
         assert_eq!(state(), ([false, true], false));
         health.report(&error(&paths[0], io::ErrorKind::ReadOnlyFilesystem));
         assert_eq!(state().0, [false, false]);

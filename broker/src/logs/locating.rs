@@ -7,9 +7,9 @@ use mutants::Mutant;
 use partition_log::stray::{self, Summary};
 use strays::Reason;
 
-use super::checkpoints::{CheckpointOffsets, LogDirectory, Name};
+use super::checkpoints::{CheckpointOffsets, LogDirectory, PartitionName};
 use super::directories::Directories;
-use super::disposal::Departure;
+use super::disposal::LogToDispose;
 use super::placement::ReplicaKey;
 use super::stray_store::{StrayEntry, StrayStore};
 
@@ -18,8 +18,8 @@ pub(super) enum Location {
     /// The log is in the log directory with this index. `has_topic_id` is true if its
     /// `partition.metadata` file has the expected topic id.
     Log { directory: usize, has_topic_id: bool },
-    /// The records are in a stray (a log that is kept but not served). `replaces_blank` is true if
-    /// the replica also has an empty log, which the stray will replace.
+    /// The records are in a stray. `replaces_blank` is true if the replica also has an empty log,
+    /// which the stray will replace.
     Stray { entry: Box<StrayEntry>, replaces_blank: bool },
     /// The replica never had records, as far as this broker can tell.
     New,
@@ -42,19 +42,19 @@ pub(super) struct Locator<'a> {
 
 impl Locator<'_> {
     /// Finds the log of a replica. Also returns any other partition directories of the same name,
-    /// which the caller must dispose of. `chosen` is a stray (a log kept but not served) that an
-    /// operator has selected as the replica's log.
+    /// which the caller must dispose of. `chosen` is a stray that an operator has selected as the
+    /// replica's log.
     pub(super) fn locate(
         &self,
         key: ReplicaKey,
-        name: &Name,
+        name: &PartitionName,
         chosen: Option<StrayEntry>,
         is_replicated: bool,
-    ) -> (Location, Vec<Departure>) {
+    ) -> (Location, Vec<LogToDispose>) {
         let directories = self.directories;
         let path = |at: usize| directories[at].path_of(name);
         let departure = |at: usize, reason: Reason| {
-            Departure::of_unopened(at, &directories[at], name.clone(), reason)
+            LogToDispose::of_unopened(at, &directories[at], name.clone(), reason)
         };
         let (mut logs, mut departures) = (Vec::new(), Vec::new());
         for (at, _) in directories.in_use().filter(|(at, _)| path(*at).is_dir()) {
@@ -81,7 +81,7 @@ impl Locator<'_> {
             }
         }
         let returning = chosen.or_else(|| {
-            let entry = self.strays.returning(key).pop()?;
+            let entry = self.strays.restorable(key).pop()?;
             // Do not restore a set-aside log if a checkpoint shows that the replica had records
             // beyond its end.
             let is_later = |it: CheckpointOffsets| {
@@ -89,12 +89,17 @@ impl Locator<'_> {
             };
             let is_latest =
                 !directories.iter().any(|it| it.checkpointed(name).is_some_and(is_later));
-            (is_latest && logs.iter().all(|log| stray::is_blank(&path(log.0)))).then_some(entry)
+            (is_latest && logs.iter().all(|log| stray::is_never_written(&path(log.0))))
+                .then_some(entry)
         });
         // If several log directories have this partition, prefer a non-empty log, and then one in a
         // directory that the broker's last run used.
-        let rank =
-            |at: usize| (!stray::is_blank(&path(at)), !directories.was_left_out(&directories[at]));
+        let rank = |at: usize| {
+            (
+                !stray::is_never_written(&path(at)),
+                !directories.was_unused_last_run(&directories[at]),
+            )
+        };
         logs.sort_by_key(|log| rank(log.0));
         let is_tie = |logs: &[(usize, bool)]| matches!(logs, [.., a, b] if rank(a.0) == rank(b.0) && rank(a.0).0);
         // Break a tie between two logs by last leader epoch and end offset, as in an election. Both
@@ -120,14 +125,16 @@ impl Locator<'_> {
             }
             (None, []) if directories.lost(key).is_some() => Location::Lost,
             (None, []) if self.is_startup && self.has_other_store => Location::Lost,
-            (None, []) if departures.is_empty() && self.may_have_had(key, name) => Location::Lost,
+            (None, []) if departures.is_empty() && self.may_have_had_log(key, name) => {
+                Location::Lost
+            }
             (None, []) => Location::New,
         };
         departures.extend(logs.iter().map(|log| departure(log.0, Reason::Superseded)));
         (location, departures)
     }
 
-    fn may_have_had(&self, key: ReplicaKey, name: &Name) -> bool {
+    fn may_have_had_log(&self, key: ReplicaKey, name: &PartitionName) -> bool {
         let directories = self.directories;
         let is_present = |id: &_| directories.iter().any(|it| it.id == *id);
         // At startup, a new or missing log directory means that this replica's log may have been

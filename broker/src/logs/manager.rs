@@ -9,23 +9,23 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use config::{DynamicSettings, Source, setting};
 use metadata::{BrokerId, ClusterImage, TopicPartition, Uuid};
 use mutants::{Mutant, RecoveryPath};
-use partition_log::{DeletedLog, Log, Shared, StorageError, checkpoint, reserve};
+use partition_log::{DeletedLog, Log, SharedLogResources, StorageError, checkpoint, reserve};
 use strays::Reason;
 
-use super::budget::{Budget, Purpose};
-use super::checkpoints::{CheckpointOffsets, LogDirectory, Name, name_of};
+use super::budget::{CopyPurpose, SpaceBudget};
+use super::checkpoints::{CheckpointOffsets, LogDirectory, PartitionName, name_of};
 use super::copies::RepairCopies;
 use super::directories::Directories;
-use super::disposal::{ClosedLog, Departure, Disposer};
+use super::disposal::{ClosedLog, LogDisposer, LogToDispose};
 use super::health::DiskHealth;
 use super::inventory::{self, Inventory};
 use super::locating::Locator;
 use super::moving::{self, MoveError, Relocation};
 use super::opening::{OpenError, OpenRequest, OpenedLog, Opener};
 use super::placement::ReplicaKey;
-use super::restoring::Replacements;
+use super::restoring::RestoreRequests;
 use super::stray_store::StrayStore;
-use crate::blocking::{self, on_threads};
+use crate::blocking::{self, parallel_map};
 use crate::clock::monotonic_ms;
 
 pub struct LogManagerOptions {
@@ -33,7 +33,7 @@ pub struct LogManagerOptions {
     /// The random id (bootstrap id) of the metadata store that the log directories were last used
     /// with, if they record one.
     pub last_store: Option<Uuid>,
-    pub shared: Arc<Shared>,
+    pub shared: Arc<SharedLogResources>,
     /// The threads that open or close logs, per directory (`num.recovery.threads.per.data.dir`).
     pub threads_per_directory: usize,
 }
@@ -42,8 +42,8 @@ pub struct LogManager {
     options: LogManagerOptions,
     directories: Arc<Directories>,
     strays: Arc<StrayStore>,
-    disposer: Disposer,
-    replacements: Replacements,
+    disposer: LogDisposer,
+    replacements: RestoreRequests,
     copies: RepairCopies,
     /// Whether startup log recovery has finished: every assigned replica is open or marked offline.
     has_recovered: AtomicBool,
@@ -54,8 +54,8 @@ impl LogManager {
         let directories = Arc::new(directories);
         let strays = Arc::new(StrayStore::new(directories.clone()));
         Self {
-            disposer: Disposer::new(options.me, directories.clone(), strays.clone()),
-            replacements: Replacements::new(options.me, directories.clone(), strays.clone()),
+            disposer: LogDisposer::new(options.me, directories.clone(), strays.clone()),
+            replacements: RestoreRequests::new(options.me, directories.clone(), strays.clone()),
             copies: RepairCopies::default(),
             has_recovered: AtomicBool::new(false),
             options,
@@ -76,15 +76,15 @@ impl LogManager {
         &self.strays
     }
 
-    pub fn disposer(&self) -> &Disposer {
+    pub fn disposer(&self) -> &LogDisposer {
         &self.disposer
     }
 
-    pub fn replacements(&self) -> &Replacements {
+    pub fn replacements(&self) -> &RestoreRequests {
         &self.replacements
     }
 
-    pub fn copies(&self) -> &RepairCopies {
+    pub fn repair_copies(&self) -> &RepairCopies {
         &self.copies
     }
 
@@ -93,9 +93,8 @@ impl LogManager {
         self.options.threads_per_directory.max(1) * self.directories.len()
     }
 
-    /// Evicts old entries from the in-memory cache of recently appended batches.
-    pub fn age_tails(&self) {
-        self.options.shared.age_tails();
+    pub fn evict_old_cached_batches(&self) {
+        self.options.shared.evict_old_tail_entries();
     }
 
     /// Applies `cordoned.log.dirs`.
@@ -121,11 +120,11 @@ impl LogManager {
     /// Cleans up after the previous process, and disposes of the logs that the first image does not
     /// assign to this broker.
     pub fn begin_recovery(&self, image: &ClusterImage) {
-        moving::finish_interrupted(&self.directories);
+        moving::finish_interrupted_moves(&self.directories);
         let assigned = image
             .partitions_on(self.options.me)
             .filter(|it| image.topics.contains_key(&it.id.topic));
-        self.disposer.sweep(image, &assigned.map(|it| name_of(&it.id)).collect());
+        self.disposer.dispose_unassigned(image, &assigned.map(|it| name_of(&it.id)).collect());
     }
 
     /// Finishes startup log recovery and writes the first checkpoints. Call it once every assigned
@@ -142,12 +141,12 @@ impl LogManager {
             let names = opened.filter_map(|(topic_id, partition)| {
                 Some((image.topic_by_id(&topic_id)?.name.to_string(), partition))
             });
-            self.disposer.sweep(image, &names.collect());
+            self.disposer.dispose_unassigned(image, &names.collect());
         }
-        self.directories.release_slots(|key| !is_assigned(*key));
+        self.directories.release_high_watermark_slots(|key| !is_assigned(*key));
         // Enable the postponed checkpoint writes. At this point every replica is known, so the
         // files will be complete.
-        self.directories.iter().for_each(LogDirectory::release);
+        self.directories.iter().for_each(LogDirectory::allow_checkpoint_writes);
         write_checkpoints();
         self.directories.record_log_dirs();
         self.has_recovered.store(true, Ordering::Relaxed);
@@ -156,9 +155,9 @@ impl LogManager {
 
     /// Stops using a failed log directory. Close its logs first. `keys` are the replicas whose logs
     /// may be in that directory.
-    pub fn retire(&self, directory: usize, keys: &[ReplicaKey]) {
+    pub fn retire_directory(&self, directory: usize, keys: &[ReplicaKey]) {
         keys.iter().for_each(|key| self.copies.remove(*key));
-        self.strays.forget_in(&self.directories[directory].path);
+        self.strays.forget_directory(&self.directories[directory].path);
         self.directories.retire(directory, keys);
     }
 
@@ -178,7 +177,7 @@ impl LogManager {
             has_other_store: stores.is_some_and(|(last, lineage)| last != lineage.bootstrap_id),
         };
         let located =
-            on_threads(self.threads(), requests.iter().collect(), |it: &OpenRequest<'_>| {
+            parallel_map(self.threads(), requests.iter().collect(), |it: &OpenRequest<'_>| {
                 let (name, is_replicated) = (name_of(&it.state.id), it.state.replicas.len() > 1);
                 locator.locate(it.key, &name, it.chosen.cloned(), is_replicated)
             });
@@ -202,8 +201,8 @@ impl LogManager {
         opened
     }
 
-    fn repair_budgets(&self, size_of: &dyn Fn(ReplicaKey) -> u64) -> Vec<Budget> {
-        let promised = self.promised_bytes(size_of).into_iter().enumerate();
+    fn repair_budgets(&self, size_of: &dyn Fn(ReplicaKey) -> u64) -> Vec<SpaceBudget> {
+        let promised = self.bytes_needed_by_copies(size_of).into_iter().enumerate();
         promised.map(|(at, bytes)| self.health().repair_budget(at, bytes)).collect()
     }
 
@@ -217,7 +216,7 @@ impl LogManager {
     }
 
     /// The disk space that the logs being re-replicated still need, by directory.
-    fn promised_bytes(&self, size_of: &dyn Fn(ReplicaKey) -> u64) -> Vec<u64> {
+    fn bytes_needed_by_copies(&self, size_of: &dyn Fn(ReplicaKey) -> u64) -> Vec<u64> {
         let mut promised = vec![0u64; self.directories.len()];
         for (key, leader_bytes) in self.copies.running() {
             if let Some(at) = self.directories.directory_of(key) {
@@ -237,8 +236,8 @@ impl LogManager {
         to: usize,
         size_of: &dyn Fn(ReplicaKey) -> u64,
     ) -> Result<Relocation, MoveError> {
-        let promised_bytes = self.promised_bytes(size_of)[to];
-        self.health().budget(to, Purpose::Move, promised_bytes).spend(size_of(key))?;
+        let promised_bytes = self.bytes_needed_by_copies(size_of)[to];
+        self.health().budget(to, CopyPurpose::Move, promised_bytes).try_reserve(size_of(key))?;
         Ok(Relocation::begin(self.directories.clone(), key, id, to)?)
     }
 
@@ -251,13 +250,13 @@ impl LogManager {
     /// Disposes of the logs of replicas that are no longer assigned to this broker.
     pub fn remove(&self, image: &ClusterImage, closed: Vec<ClosedLog>) {
         let keys: BTreeSet<ReplicaKey> = closed.iter().map(|it| it.key).collect();
-        let names: BTreeSet<Name> = closed.iter().map(|it| name_of(&it.id)).collect();
-        let departures: Vec<_> = closed.into_iter().map(ClosedLog::into_departure).collect();
+        let names: BTreeSet<PartitionName> = closed.iter().map(|it| name_of(&it.id)).collect();
+        let departures: Vec<_> = closed.into_iter().map(ClosedLog::into_log_to_dispose).collect();
         self.disposer.dispose(image, &departures);
         // Remove the checkpoint entries from all log directories, because another directory may
         // have a placeholder entry from a time when the log was missing.
-        self.directories.forget(&names);
-        self.release(&keys);
+        self.directories.remove_checkpoint_entries(&names);
+        self.forget_replicas(&keys);
     }
 
     /// Disposes of the logs of offline replicas that are no longer assigned to this broker.
@@ -265,15 +264,15 @@ impl LogManager {
     pub fn remove_offline(&self, image: &ClusterImage, gone: &[(ReplicaKey, TopicPartition)]) {
         let departures = self.directories.in_use().flat_map(|(at, directory)| {
             gone.iter().map(move |(_, id)| {
-                Departure::of_unopened(at, directory, name_of(id), Reason::Unassigned)
+                LogToDispose::of_unopened(at, directory, name_of(id), Reason::Unassigned)
             })
         });
         self.disposer.dispose(image, &departures.collect::<Vec<_>>());
-        self.release(&gone.iter().map(|(key, _)| *key).collect());
+        self.forget_replicas(&gone.iter().map(|(key, _)| *key).collect());
     }
 
-    fn release(&self, keys: &BTreeSet<ReplicaKey>) {
-        self.directories.release_slots(|key| keys.contains(key));
+    fn forget_replicas(&self, keys: &BTreeSet<ReplicaKey>) {
+        self.directories.release_high_watermark_slots(|key| keys.contains(key));
         for key in keys {
             self.copies.remove(*key);
             self.directories.clear_lost(*key);
@@ -283,7 +282,7 @@ impl LogManager {
     /// Removes the marker file that flags a log as being re-replicated. Call it under the
     /// partition's lock, so that a concurrent move between log directories cannot copy the marker.
     /// Pass the result to [`Self::sync_completed_copies`].
-    pub fn complete_copy(&self, key: ReplicaKey, log: &Log) -> PathBuf {
+    pub fn complete_repair_copy(&self, key: ReplicaKey, log: &Log) -> PathBuf {
         self.copies.remove(key);
         if let Err(error) = reserve::unmark_repair_copy(log.directory()) {
             self.health().report(&error);
@@ -312,7 +311,7 @@ impl LogManager {
     }
 
     /// The lost replicas that are being re-replicated into a directory.
-    pub fn copies_in(&self, directory: usize) -> Vec<ReplicaKey> {
+    pub fn repair_copies_in(&self, directory: usize) -> Vec<ReplicaKey> {
         let running = self.copies.running().into_iter().map(|(key, _)| key);
         running.filter(|key| self.directories.directory_of(*key) == Some(directory)).collect()
     }
@@ -320,7 +319,11 @@ impl LogManager {
     /// Deletes a partly re-replicated log to free space, provided that it ends below offset
     /// `limit`. Returns the reason that the replica is offline afterwards, and the files that the
     /// caller must remove.
-    pub fn drop_copy(&self, closed: ClosedLog, limit: i64) -> (OpenError, Option<DeletedLog>) {
+    pub fn drop_repair_copy(
+        &self,
+        closed: ClosedLog,
+        limit: i64,
+    ) -> (OpenError, Option<DeletedLog>) {
         let ClosedLog { key, id, directory, log, .. } = closed;
         let is_below_limit = log.log_end_offset() < limit;
         drop(log);
@@ -332,12 +335,13 @@ impl LogManager {
         match deleted {
             Ok(files) => {
                 mutants::reach(RecoveryPath::CopyDropped);
-                let deferral = self.copies.dropped(key, directory.path.clone(), monotonic_ms());
+                let deferral =
+                    self.copies.back_off_after_drop(key, directory.path.clone(), monotonic_ms());
                 tracing::error!("{id}: the replica is offline: {deferral}");
                 (deferral.into(), Some(files))
             }
             Err(error) => {
-                self.copies.request_open();
+                self.copies.request_open_retry();
                 (error, None)
             }
         }
@@ -347,7 +351,7 @@ impl LogManager {
         &self,
         directory: &LogDirectory,
         key: ReplicaKey,
-        name: Name,
+        name: PartitionName,
     ) -> Result<DeletedLog, StorageError> {
         let (path, report) =
             (directory.path_of(&name), |error: &StorageError| self.health().report(error));
@@ -355,25 +359,25 @@ impl LogManager {
         // deleting the log is what frees a full disk, and the next periodic checkpoint writes the
         // entry.
         directory.write(|| vec![(name, CheckpointOffsets::UNCOPIED)]).inspect_err(report).ok();
-        let reason = partition_log::Reason::Interrupted;
+        let reason = partition_log::RemovalReason::Interrupted;
         let deleted = DeletedLog::rename(&path, Uuid::new_v4(), reason).inspect_err(report)?;
         directory.high_watermarks().release(|it| *it == key).inspect_err(report).ok();
         Ok(deleted)
     }
 
     /// Stores the offsets that `logs` returns in the checkpoint files of a directory. The caller
-    /// must hold [`Directories::hold_placement`].
+    /// must hold [`Directories::lock_moves`].
     pub fn write_checkpoints(
         &self,
         directory: usize,
-        logs: impl FnOnce() -> Vec<(Name, CheckpointOffsets)>,
+        logs: impl FnOnce() -> Vec<(PartitionName, CheckpointOffsets)>,
     ) -> Result<(), StorageError> {
         self.directories[directory].write(logs)
     }
 
     /// Writes the clean shutdown markers, after all logs have been closed.
     pub fn mark_clean_shutdown(&self, broker_epoch: i64, had_recovered: bool) {
-        for (_, directory) in self.directories.working() {
+        for (_, directory) in self.directories.healthy() {
             let epoch = match directory.clean_epoch {
                 // Skip the clean shutdown marker: the logs still need recovery from the last crash.
                 None if !had_recovered => continue,

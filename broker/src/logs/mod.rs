@@ -31,12 +31,12 @@ mod stray_store;
 
 pub use checkpoints::{CheckpointOffsets, LogDirectory, name_of};
 pub use directories::Directories;
-pub use disposal::{ClosedLog, Evidence};
+pub use disposal::{ClosedLog, DeletionEvidence};
 pub use health::{DiskHealth, DiskStatus};
 pub use inventory::Inventory;
 pub use manager::{LogManager, LogManagerOptions};
 pub use moving::{MoveError, Relocation};
 pub use opening::{OpenError, OpenRequest, OpenedLog};
 pub use placement::ReplicaKey;
-pub use restoring::Replacement;
+pub use restoring::RestoreRequest;
 pub use stray_store::{StrayEntry, StrayError};

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use metadata::{TopicPartition, Uuid};
 use mutants::RecoveryPath;
-use partition_log::relocation::{FutureLog, Interrupted, Pace, Pass};
+use partition_log::relocation::{CopyPass, FutureLog, InterruptedMove, ThrottleCallback};
 use partition_log::{HighWatermarkSlot, Log, StorageError};
 
 use super::budget::NoSpace;
-use super::checkpoints::{CheckpointOffsets, Name, name_of};
+use super::checkpoints::{CheckpointOffsets, PartitionName, name_of};
 use super::directories::Directories;
 use super::placement::ReplicaKey;
 use super::stray_store::{names_in, remove_files};
@@ -36,14 +36,15 @@ pub enum MoveError {
 
 /// A callback that switches a log to the target directory of a move. It takes the log and its high
 /// watermark, and returns the log's slot in the target directory's high watermark file.
-pub type Switch<'a> = &'a mut dyn FnMut(&mut Log, i64) -> Result<HighWatermarkSlot, StorageError>;
+pub type SwitchLogFn<'a> =
+    &'a mut dyn FnMut(&mut Log, i64) -> Result<HighWatermarkSlot, StorageError>;
 
 /// An in-progress move of an open log to another log directory. The caller must end it with
 /// [`Relocation::finish`].
 pub struct Relocation {
     directories: Arc<Directories>,
     key: ReplicaKey,
-    name: Name,
+    name: PartitionName,
     to: usize,
     future: FutureLog,
     /// Whether the switch to the target directory has begun. From then on the source log may be
@@ -65,7 +66,11 @@ impl Relocation {
 
     /// Copies to the target directory whatever has changed in the log since the previous call.
     /// Returns the number of record bytes copied.
-    pub fn catch_up(&mut self, pass: &Pass, pace: Pace<'_>) -> Result<u64, StorageError> {
+    pub fn catch_up(
+        &mut self,
+        pass: &CopyPass,
+        pace: ThrottleCallback<'_>,
+    ) -> Result<u64, StorageError> {
         self.future.catch_up(pass, now_ms(), pace)
     }
 
@@ -73,10 +78,10 @@ impl Relocation {
     /// argument under the partition's lock, or return `None` if the log cannot be moved.
     pub fn switch(
         &mut self,
-        with_log: impl FnOnce(Switch<'_>) -> Option<Result<(), StorageError>>,
+        with_log: impl FnOnce(SwitchLogFn<'_>) -> Option<Result<(), StorageError>>,
     ) -> Result<(), MoveError> {
         let (directories, key) = (self.directories.clone(), self.key);
-        let _moves = directories.hold_placement();
+        let _moves = directories.lock_moves();
         // Hold the placement lock until the switch is complete, so that a concurrent removal of the
         // replica looks in the right log directory.
         let mut placement = directories.placement();
@@ -88,14 +93,14 @@ impl Relocation {
         if let Err(error) = with_log(&mut switch).ok_or(MoveError::Cancelled)? {
             if !self.is_committed {
                 let target = &directories[self.to];
-                target.forget(|it| *it == self.name).ok();
+                target.remove_entries(|it| *it == self.name).ok();
                 target.high_watermarks().release(|it| *it == key).ok();
             }
             return Err(error.into());
         }
         placement.insert(key, self.to);
         let unused = &directories[from];
-        let forgotten = unused.forget(|it| *it == self.name);
+        let forgotten = unused.remove_entries(|it| *it == self.name);
         if let Err(error) =
             forgotten.and_then(|()| unused.high_watermarks().release(|it| *it == key))
         {
@@ -141,10 +146,10 @@ impl Relocation {
 /// At startup, cleans up the log copies left by interrupted moves between log directories. A copy
 /// is discarded if the original log is still current. Otherwise a complete copy becomes the
 /// replica's log.
-pub(super) fn finish_interrupted(directories: &Directories) {
+pub(super) fn finish_interrupted_moves(directories: &Directories) {
     for directory in directories.iter() {
         let finish = |file: String| {
-            let Some(copy) = Interrupted::at(directory.path.join(&file))? else {
+            let Some(copy) = InterruptedMove::from_path(directory.path.join(&file))? else {
                 return Ok(());
             };
             mutants::reach(RecoveryPath::InterruptedMove);
@@ -154,7 +159,8 @@ pub(super) fn finish_interrupted(directories: &Directories) {
             // complete copy in a directory that was unused during the broker's previous run,
             // because that run may have created a new, incomplete log elsewhere.
             let is_superseded = holders.contains(&directory.id)
-                || !(holders.is_empty() || copy.is_complete && directories.was_left_out(directory));
+                || !(holders.is_empty()
+                    || copy.is_complete && directories.was_unused_last_run(directory));
             match (is_superseded, copy.is_complete) {
                 (true, _) => copy.discard(),
                 (false, true) => copy.promote(),

@@ -19,19 +19,19 @@ use metadata::{BrokerId, TopicPartition, Uuid};
 use mutants::{Mutant, RecoveryPath};
 use partition_log::stray::{self, Summary};
 use partition_log::{
-    Criticality, DeletedLog, HighWatermarkSlot, Log, LogConfig, LogError, Recovery, Shared,
-    StorageError, reserve,
+    DeletedLog, HighWatermarkSlot, Log, LogConfig, LogError, RecoveryOptions, Replaceability,
+    SharedLogResources, StorageError, reserve,
 };
 use strays::Reason;
 
-use super::budget::{self, Budget};
-use super::checkpoints::{CheckpointOffsets, Name, name_of};
-use super::copies::{Deferral, RepairCopies};
+use super::budget::{self, SpaceBudget};
+use super::checkpoints::{CheckpointOffsets, PartitionName, name_of};
+use super::copies::{DeferralReason, RepairCopies};
 use super::directories::Directories;
 use super::locating::Location;
 use super::placement::ReplicaKey;
 use super::stray_store::{StrayEntry, StrayStore, remove_files};
-use crate::blocking::on_threads;
+use crate::blocking::parallel_map;
 use crate::clock::{monotonic_ms, now_ms};
 
 /// Why a replica is offline.
@@ -52,7 +52,7 @@ pub enum OpenError {
     /// Re-replication of a lost log is postponed. Retry once the leader's log size is known. The
     /// reason has already been logged if it needs attention.
     #[error(transparent)]
-    Deferred(#[from] Deferral),
+    Deferred(#[from] DeferralReason),
     #[error("its copy caught up while it was closed to free space, and is being opened again")]
     CaughtUp,
     #[error(
@@ -78,7 +78,7 @@ pub struct OpenRequest<'a> {
     pub key: ReplicaKey,
     pub state: &'a metadata::Partition,
     pub config: LogConfig,
-    /// The stray (a log kept but not served) that an operator has selected to replace the log.
+    /// The stray that an operator has selected to replace the log.
     pub chosen: Option<&'a StrayEntry>,
 }
 
@@ -89,18 +89,18 @@ pub struct OpenedLog {
 }
 
 /// How much the cluster depends on the records of this broker's replica.
-fn criticality_of(state: &metadata::Partition, me: BrokerId) -> Criticality {
+fn replaceability_of(state: &metadata::Partition, me: BrokerId) -> Replaceability {
     let counted_on = || state.isr.iter().chain(&state.elr);
     match counted_on().any(|id| *id == me) {
         // This replica is the leader, or the only one that can be elected.
         true if state.leader == Some(me) || counted_on().all(|id| *id == me) => {
-            Criticality::Irreplaceable
+            Replaceability::Irreplaceable
         }
         // A partition's only replica is irreplaceable even if it is not in the ISR, which is empty
         // after lost cluster metadata has been recovered.
-        false if *state.replicas == [me] => Criticality::Irreplaceable,
-        false if !state.isr.is_empty() => Criticality::Replaceable,
-        _ => Criticality::LeaderCandidate,
+        false if *state.replicas == [me] => Replaceability::Irreplaceable,
+        false if !state.isr.is_empty() => Replaceability::Replaceable,
+        _ => Replaceability::LeaderCandidate,
     }
 }
 
@@ -110,14 +110,13 @@ fn is_loss_accepted(state: &metadata::Partition, me: BrokerId) -> bool {
     state.recovering && (state.leader == Some(me) || mutants::active(Mutant::KeepAcceptedLoss))
 }
 
-/// A replica whose log is to be opened.
-struct Opening<'a> {
+struct PendingOpen<'a> {
     request: &'a OpenRequest<'a>,
-    name: Name,
+    name: PartitionName,
     /// The index of the log directory in which to open the log.
     directory: usize,
     location: Location,
-    criticality: Criticality,
+    replaceability: Replaceability,
     /// Whether the new log replaces a lost log and is re-replicated from the leader, which required
     /// a disk space check.
     is_copy: bool,
@@ -126,7 +125,7 @@ struct Opening<'a> {
     leader_bytes: Option<u64>,
 }
 
-impl Opening<'_> {
+impl PendingOpen<'_> {
     fn is_new(&self) -> bool {
         matches!(self.location, Location::New | Location::Lost)
     }
@@ -134,8 +133,8 @@ impl Opening<'_> {
 
 /// The space in each directory for re-replicating lost logs. It is read only when needed.
 struct Budgets<'a> {
-    read: &'a dyn Fn() -> Vec<Budget>,
-    current: Option<Vec<Budget>>,
+    read: &'a dyn Fn() -> Vec<SpaceBudget>,
+    current: Option<Vec<SpaceBudget>>,
 }
 
 pub(super) struct Opener<'a> {
@@ -143,7 +142,7 @@ pub(super) struct Opener<'a> {
     pub(super) directories: &'a Directories,
     pub(super) strays: &'a StrayStore,
     pub(super) copies: &'a RepairCopies,
-    pub(super) shared: &'a Arc<Shared>,
+    pub(super) shared: &'a Arc<SharedLogResources>,
     pub(super) threads: usize,
     /// Whether the broker is starting up, that is, applying its first metadata update.
     pub(super) is_startup: bool,
@@ -155,7 +154,7 @@ impl Opener<'_> {
         &self,
         requests: &[OpenRequest<'_>],
         locations: Vec<Location>,
-        read_budgets: &dyn Fn() -> Vec<Budget>,
+        read_budgets: &dyn Fn() -> Vec<SpaceBudget>,
     ) -> Vec<(ReplicaKey, TopicPartition, Result<OpenedLog, OpenError>)> {
         let mut budgets = Budgets { read: read_budgets, current: None };
         let (mut openings, mut lost, mut results) = (Vec::new(), Vec::new(), Vec::new());
@@ -163,14 +162,16 @@ impl Opener<'_> {
             match self.prepare(request, location, &mut budgets) {
                 Ok(opening) => openings.push(opening),
                 Err(error) => {
-                    lost.extend(self.lost_entry(&error).map(|it| (name_of(&request.state.id), it)));
+                    lost.extend(
+                        self.lost_log_checkpoint(&error).map(|it| (name_of(&request.state.id), it)),
+                    );
                     results.push((request.key, request.state.id.clone(), Err(error)));
                 }
             }
         }
         self.directories.record_lost(&lost);
         let errors = self.reset_checkpoints(&openings);
-        results.extend(on_threads(self.threads, openings, |opening| {
+        results.extend(parallel_map(self.threads, openings, |opening| {
             let opened = match errors.get(&opening.directory) {
                 Some(error) if !matches!(opening.location, Location::Log { .. }) => {
                     Err(OpenError::Checkpoints(error.to_string()))
@@ -191,7 +192,7 @@ impl Opener<'_> {
         request: &'r OpenRequest<'r>,
         location: Location,
         budgets: &mut Budgets<'_>,
-    ) -> Result<Opening<'r>, OpenError> {
+    ) -> Result<PendingOpen<'r>, OpenError> {
         let (key, state, name) = (request.key, request.state, name_of(&request.state.id));
         let lost = self.directories.lost(key);
         let failure = lost.map(|it| self.directories[it.directory].path.clone());
@@ -199,9 +200,9 @@ impl Opener<'_> {
         if lost.is_some_and(|it| !it.is_confirmed) {
             return Err(failure);
         }
-        let criticality = criticality_of(state, self.me);
-        let is_replaceable = criticality == Criticality::Replaceable;
-        let is_copy = is_replaceable && self.needs_admission(key, &name, &location);
+        let replaceability = replaceability_of(state, self.me);
+        let is_replaceable = replaceability == Replaceability::Replaceable;
+        let is_copy = is_replaceable && self.needs_space_check(key, &name, &location);
         let leader_bytes = self.copies.take_size(key, monotonic_ms());
         let required = match &location {
             Location::Log { directory, .. } => Some(*directory),
@@ -212,7 +213,7 @@ impl Opener<'_> {
                 return Err(failure);
             }
             _ if is_copy && !mutants::active(Mutant::RepairWithoutSpace) => {
-                Some(self.admit(request, leader_bytes, budgets)?)
+                Some(self.choose_copy_directory(request, leader_bytes, budgets)?)
             }
             Location::New | Location::Lost => None,
             Location::Ambiguous(a, b) => return Err(OpenError::Ambiguous(a.clone(), b.clone())),
@@ -220,12 +221,25 @@ impl Opener<'_> {
         let (mut placement, health) = (self.directories.placement(), self.directories.health());
         let directory = required.unwrap_or_else(|| placement.choose(|at| health.has_space(at)));
         placement.insert(key, directory);
-        Ok(Opening { request, name, directory, location, criticality, is_copy, leader_bytes })
+        Ok(PendingOpen {
+            request,
+            name,
+            directory,
+            location,
+            replaceability,
+            is_copy,
+            leader_bytes,
+        })
     }
 
     /// Whether creating this replica's log needs a disk space check, because it replaces a log that
     /// was in a lost log directory.
-    fn needs_admission(&self, key: ReplicaKey, name: &Name, location: &Location) -> bool {
+    fn needs_space_check(
+        &self,
+        key: ReplicaKey,
+        name: &PartitionName,
+        location: &Location,
+    ) -> bool {
         let directories = self.directories;
         let was_deferred = || {
             let entry = Some(CheckpointOffsets::UNCOPIED);
@@ -236,31 +250,31 @@ impl Opener<'_> {
         };
         match location {
             Location::Lost => {
-                directories.are_fewer() || self.copies.is_waiting(key) || was_deferred()
+                directories.is_any_missing() || self.copies.is_waiting(key) || was_deferred()
             }
             // Also check the disk space for a replica that looks new. It may be a lost replica
             // whose re-creation was interrupted by a crash or an error.
             Location::New => {
-                self.is_startup && directories.are_fewer() || self.copies.is_waiting(key)
+                self.is_startup && directories.is_any_missing() || self.copies.is_waiting(key)
             }
             Location::Log { .. } | Location::Stray { .. } | Location::Ambiguous(..) => false,
         }
     }
 
     /// Returns a log directory that has enough space to re-replicate a lost log.
-    fn admit(
+    fn choose_copy_directory(
         &self,
         request: &OpenRequest<'_>,
         leader_bytes: Option<u64>,
         budgets: &mut Budgets<'_>,
-    ) -> Result<usize, Deferral> {
-        let bytes = leader_bytes.ok_or_else(|| self.copies.await_size(request.key))?;
+    ) -> Result<usize, DeferralReason> {
+        let bytes = leader_bytes.ok_or_else(|| self.copies.defer_for_leader_size(request.key))?;
         let candidates = self.directories.placement().candidates();
         let current = budgets.current.get_or_insert_with(budgets.read);
-        budget::spend_in_first(current, &candidates, bytes).map_err(|error| {
+        budget::reserve_in_first_fitting(current, &candidates, bytes).map_err(|error| {
             mutants::reach(RecoveryPath::CopyDeferred);
-            let deferral = Deferral::NoSpace(error.clone());
-            if self.copies.await_space(request.key, error) {
+            let deferral = DeferralReason::NoSpace(error.clone());
+            if self.copies.defer_for_space(request.key, error) {
                 tracing::error!("{}: the replica is offline: {deferral}", request.state.id);
             }
             deferral
@@ -269,9 +283,9 @@ impl Opener<'_> {
 
     /// The checkpoint entry that marks this replica's log as lost across a broker restart. `None`
     /// if `error` does not mean a lost log.
-    fn lost_entry(&self, error: &OpenError) -> Option<CheckpointOffsets> {
+    fn lost_log_checkpoint(&self, error: &OpenError) -> Option<CheckpointOffsets> {
         match error {
-            OpenError::Lost if !self.directories.are_fewer() => Some(CheckpointOffsets::LOST),
+            OpenError::Lost if !self.directories.is_any_missing() => Some(CheckpointOffsets::LOST),
             OpenError::Lost | OpenError::DirectoryFailed(_) | OpenError::Deferred(_) => {
                 Some(CheckpointOffsets::UNCOPIED)
             }
@@ -280,13 +294,12 @@ impl Opener<'_> {
     }
 
     /// Removes the stale checkpoint entries of partitions that get a new log. Also writes the
-    /// entries of unserved logs (strays) that are being restored. Returns the errors by log
-    /// directory.
-    fn reset_checkpoints(&self, openings: &[Opening<'_>]) -> BTreeMap<usize, StorageError> {
+    /// entries of strays that are being restored. Returns the errors by log directory.
+    fn reset_checkpoints(&self, openings: &[PendingOpen<'_>]) -> BTreeMap<usize, StorageError> {
         let new = openings.iter().filter(|it| it.is_new()).map(|it| it.name.clone());
-        let mut errors = self.directories.forget(&new.collect());
+        let mut errors = self.directories.remove_checkpoint_entries(&new.collect());
         for (at, directory) in self.directories.iter().enumerate() {
-            let returning: Vec<(Name, CheckpointOffsets)> = openings
+            let returning: Vec<(PartitionName, CheckpointOffsets)> = openings
                 .iter()
                 .filter_map(|it| match &it.location {
                     Location::Stray { entry, .. } if it.directory == at => {
@@ -306,8 +319,8 @@ impl Opener<'_> {
         errors
     }
 
-    fn open_one(&self, opening: &Opening<'_>) -> Result<OpenedLog, OpenError> {
-        let Opening { request, name, location, .. } = opening;
+    fn open_one(&self, opening: &PendingOpen<'_>) -> Result<OpenedLog, OpenError> {
+        let PendingOpen { request, name, location, .. } = opening;
         let (key, id) = (request.key, &request.state.id);
         let directory = &self.directories[opening.directory];
         let path = directory.path_of(name);
@@ -351,10 +364,10 @@ impl Opener<'_> {
             // truncation. The leader's log may be empty as well, and the restored log's high
             // watermark may be unknown.
             if *replaces_blank {
-                log.set_hold(Some(log.log_start_offset()))?;
+                log.set_sole_copy_offset(Some(log.log_start_offset()))?;
             }
         }
-        for entry in self.strays.returning(key) {
+        for entry in self.strays.restorable(key) {
             tracing::warn!("{id} has another log, so stray {} is not restored", entry.stray.name);
             if let Err(error) = self.strays.update(entry, |it| it.stray.reason = Reason::Superseded)
             {
@@ -369,7 +382,7 @@ impl Opener<'_> {
         }
         if matches!(location, Location::Lost) {
             mutants::reach(RecoveryPath::LostLogReplaced);
-            if opening.criticality != Criticality::Replaceable {
+            if opening.replaceability != Replaceability::Replaceable {
                 mutants::reach(RecoveryPath::AcceptedLoss);
             }
         }
@@ -388,10 +401,10 @@ impl Opener<'_> {
     /// instead.
     fn open_log(
         &self,
-        opening: &Opening<'_>,
+        opening: &PendingOpen<'_>,
         checkpointed: CheckpointOffsets,
     ) -> Result<Log, OpenError> {
-        let Opening { request, name, location, criticality, .. } = opening;
+        let PendingOpen { request, name, location, replaceability, .. } = opening;
         let directory = &self.directories[opening.directory];
         let path = directory.path_of(name);
         let open = |recovery| {
@@ -399,17 +412,17 @@ impl Opener<'_> {
         };
         let is_from_last_run = matches!(location, Location::Log { .. }) && self.is_startup;
         let replicated = request.state.replicas.len() > 1;
-        let committed = directory.high_watermarks().committed(request.key);
+        let committed = directory.high_watermarks().pre_crash_high_watermark(request.key);
         let opened = open(match opening.is_new() {
-            true => Recovery::default(),
-            false => Recovery {
+            true => RecoveryOptions::default(),
+            false => RecoveryOptions {
                 topic_id: matches!(location, Location::Log { has_topic_id: true, .. })
                     .then_some(request.key.0),
                 recovery_point: checkpointed.recovery_point.max(0),
                 log_start_offset: checkpointed.log_start_offset,
                 cleaned_offset: checkpointed.cleaned_offset,
                 clean_shutdown: is_from_last_run && directory.clean_epoch.is_some(),
-                criticality: *criticality,
+                replaceability: *replaceability,
                 replicated,
                 committed: committed.filter(|_| is_from_last_run && replicated),
             },
@@ -426,22 +439,23 @@ impl Opener<'_> {
                 self.directories.health().report(&error);
                 Err(error.into())
             }
-            Err(error) if *criticality == Criticality::Replaceable => {
+            Err(error) if *replaceability == Replaceability::Replaceable => {
                 let id = &request.state.id;
                 tracing::warn!("{id}: {error}; replicating the log again from the leader");
-                let mut errors = self.directories.forget(&BTreeSet::from([name.clone()]));
+                let mut errors =
+                    self.directories.remove_checkpoint_entries(&BTreeSet::from([name.clone()]));
                 if let Some(error) = errors.remove(&opening.directory) {
                     return Err(error.into());
                 }
                 // Delete an empty log left by an earlier failed attempt to open it. Setting it
                 // aside as corrupt would add one renamed directory per retry.
-                if !self.is_startup && stray::is_blank(&path) {
-                    let reason = partition_log::Reason::Interrupted;
+                if !self.is_startup && stray::is_never_written(&path) {
+                    let reason = partition_log::RemovalReason::Interrupted;
                     remove_files(DeletedLog::rename(&path, Uuid::new_v4(), reason)?);
-                    return Ok(open(Recovery::default())?);
+                    return Ok(open(RecoveryOptions::default())?);
                 }
                 let summary = Summary::read(&path).unwrap_or_default();
-                self.strays.set_aside(
+                self.strays.rename_to_stray(
                     &path,
                     name.clone(),
                     Reason::Corrupt,
@@ -449,7 +463,7 @@ impl Opener<'_> {
                     checkpointed,
                 )?;
                 mutants::reach(RecoveryPath::CorruptLogSetAside);
-                Ok(open(Recovery::default())?)
+                Ok(open(RecoveryOptions::default())?)
             }
             opened => Ok(opened?),
         }

@@ -92,7 +92,7 @@ mod tests {
     }
 
     /// A test placement in which directory 0 has two replicas, directory 1 has one and 2 has none.
-    fn uneven() -> Placement {
+    fn uneven_placement() -> Placement {
         let mut placement = Placement::new(3);
         for (partition, directory) in [(0, 0), (1, 0), (2, 1)] {
             assert_eq!(placement.insert(key(partition), directory), None);
@@ -111,7 +111,7 @@ mod tests {
             (&[0, 1, 2], &[2], 1),
         ];
         for (full, cordoned, expected) in cases {
-            let mut placement = uneven();
+            let mut placement = uneven_placement();
             placement.cordon(cordoned.iter().copied().collect());
             let chosen = placement.choose(|at| !full.contains(&at));
             assert_eq!(chosen, expected, "full {full:?}, cordoned {cordoned:?}");
@@ -120,7 +120,7 @@ mod tests {
 
     #[test]
     fn a_copy_goes_to_a_cordoned_directory_only_if_all_are_cordoned() {
-        let mut placement = uneven();
+        let mut placement = uneven_placement();
         placement.cordon([2].into());
         assert_eq!(placement.candidates(), [1, 0]);
         placement.cordon([0, 1, 2].into());
@@ -129,7 +129,7 @@ mod tests {
 
     #[test]
     fn moves_and_removals_change_the_counts() {
-        let mut placement = uneven();
+        let mut placement = uneven_placement();
         assert_eq!(placement.insert(key(0), 2), Some(0));
         assert_eq!((placement.remove(key(1)), placement.remove(key(1))), (Some(0), None));
         assert_eq!(placement.choose(|_| true), 0);

@@ -7,17 +7,16 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use metadata::{TopicPartition, Uuid};
 use mutants::RecoveryPath;
-use partition_log::stray::{self, SpliceError, SuffixCopy, Summary};
+use partition_log::stray::{self, AppendStrayError, SuffixBackup, Summary};
 use partition_log::{DeletedLog, LogError, PartitionDirectory, StorageError};
 use serde::{Deserialize, Serialize};
 use strays::{Reason, Stray, StrayId};
 
-use super::budget::{NoSpace, Purpose};
-use super::checkpoints::{CheckpointOffsets, Name};
+use super::budget::{CopyPurpose, NoSpace};
+use super::checkpoints::{CheckpointOffsets, PartitionName};
 use super::directories::Directories;
 use super::placement::ReplicaKey;
 
-/// Why an operation on a stray (a log that is kept but not served) failed.
 #[derive(Debug, thiserror::Error)]
 pub enum StrayError {
     #[error("no such stray; see `janus strays list`")]
@@ -34,11 +33,11 @@ pub enum StrayError {
     #[error(transparent)]
     Log(#[from] LogError),
     #[error(transparent)]
-    Splice(#[from] SpliceError),
+    Splice(#[from] AppendStrayError),
 }
 
-/// The description of a stray (a log that is kept but not served), with what is needed to reopen
-/// it. It is stored in the stray's directory.
+/// The description of a stray, with what is needed to reopen it. It is stored in the stray's
+/// directory.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct StrayEntry {
     pub stray: Stray,
@@ -55,7 +54,7 @@ pub struct StrayEntry {
 impl StrayEntry {
     fn new(
         path: PathBuf,
-        (topic, partition): Name,
+        (topic, partition): PartitionName,
         topic_id: Option<Uuid>,
         reason: Reason,
         summary: Summary,
@@ -85,9 +84,8 @@ impl StrayEntry {
         }
     }
 
-    /// Reads the unserved log (stray) at `path`. Ignores its description file if the directory name
-    /// recorded there is not `name`, which means that the directory was renamed by hand or by
-    /// another release.
+    /// Reads the stray at `path`. Ignores its description file if the directory name recorded there
+    /// is not `name`, which means that the directory was renamed by hand or by another release.
     fn read(path: PathBuf, name: &str) -> Option<Self> {
         let PartitionDirectory::Partition { topic, partition } =
             PartitionDirectory::parse(name.strip_suffix("-stray")?.rsplit_once('.')?.0)?
@@ -125,13 +123,13 @@ impl StrayEntry {
             topic_id,
             reason,
             summary,
-            CheckpointOffsets::unknown(&summary),
+            CheckpointOffsets::without_checkpoint(&summary),
         ))
     }
 
-    /// Rereads the topic id and offsets of an unserved log (a stray) whose files were unreadable
-    /// before. Returns the updated entry, or `None` if nothing changed.
-    fn completed(&self) -> Option<Self> {
+    /// Rereads the topic id and offsets of a stray whose files were unreadable before. Returns the
+    /// updated entry, or `None` if nothing changed.
+    fn reread(&self) -> Option<Self> {
         let may_be_unread = self.is_held || self.stray.reason != Reason::Unassigned;
         let summary = (self.stray.size_bytes == 0 && may_be_unread)
             .then(|| Summary::read(&self.path).ok().filter(|it| it.size_bytes > 0))
@@ -155,7 +153,7 @@ impl StrayEntry {
         self.previous_epoch.is_some()
     }
 
-    /// The checkpoint offsets to use when this unserved log is reopened as a replica's log.
+    /// The checkpoint offsets to use when this stray is reopened as a replica's log.
     pub(super) fn checkpointed(&self) -> CheckpointOffsets {
         CheckpointOffsets {
             high_watermark: self.stray.high_watermark,
@@ -165,14 +163,14 @@ impl StrayEntry {
         }
     }
 
-    fn description(&self) -> Vec<u8> {
+    fn encode_description(&self) -> Vec<u8> {
         serde_json::to_vec_pretty(self).expect("plain data is valid JSON")
     }
 }
 
 pub struct StrayStore {
     directories: Arc<Directories>,
-    /// The strays (logs kept but not served) by id. They are read from disk when first needed.
+    /// The strays by id. They are read from disk when first needed.
     entries: OnceLock<Mutex<BTreeMap<StrayId, StrayEntry>>>,
 }
 
@@ -193,15 +191,14 @@ impl StrayStore {
         locks::strict::lock(self.entries.get_or_init(scan))
     }
 
-    /// Lists the strays (logs that are kept but not served), except those that were removed by
-    /// hand.
+    /// Lists the strays, except those that were removed by hand.
     pub fn list(&self) -> Vec<Stray> {
         let all = self.filter_map(|entry| Some(entry.clone()));
-        all.into_iter().filter(|it| it.path.exists()).map(|it| self.complete(it)).collect()
+        all.into_iter().filter(|it| it.path.exists()).map(|it| self.refresh_entry(it)).collect()
     }
 
-    fn complete(&self, entry: StrayEntry) -> Stray {
-        let Some(completed) = entry.completed() else { return entry.stray };
+    fn refresh_entry(&self, entry: StrayEntry) -> Stray {
+        let Some(completed) = entry.reread() else { return entry.stray };
         let mut entries = self.lock();
         // Store the updated entry only if no other thread changed it while its files were being
         // read without the lock.
@@ -212,19 +209,19 @@ impl StrayStore {
         completed.stray
     }
 
-    /// Whether this broker keeps a non-empty, unserved log of the partition that it would serve
-    /// again if the topic were restored.
+    /// Whether this broker keeps a non-empty stray of the partition that it would serve again if
+    /// the topic were restored.
     pub fn can_restore(&self, topic: &str, partition: i32) -> bool {
         self.lock().values().any(|StrayEntry { stray, path, .. }| {
             (&*stray.topic, stray.partition) == (topic, partition)
-                && stray.reason.returns()
+                && stray.reason.is_auto_restored()
                 && stray.start_offset < stray.end_offset
                 && path.is_dir()
         })
     }
 
-    /// Stops tracking the unserved logs (strays) in a failed log directory.
-    pub(super) fn forget_in(&self, log_dir: &Path) {
+    /// Stops tracking the strays in a failed log directory.
+    pub(super) fn forget_directory(&self, log_dir: &Path) {
         self.lock().retain(|_, it| it.path.parent() != Some(log_dir));
     }
 
@@ -236,25 +233,25 @@ impl StrayStore {
         self.lock().get(id).filter(|it| it.path.exists()).cloned().ok_or(StrayError::NotFound)
     }
 
-    /// The partition's unserved logs (strays) that may be served again, the most complete one last.
-    pub(super) fn returning(&self, (topic_id, partition): ReplicaKey) -> Vec<StrayEntry> {
+    /// The partition's strays that may be served again, the most complete one last.
+    pub(super) fn restorable(&self, (topic_id, partition): ReplicaKey) -> Vec<StrayEntry> {
         let first = StrayId { topic_id: Some(topic_id), partition, ..StrayId::default() };
         let mut found: Vec<StrayEntry> = self
             .lock()
             .range(first..)
             .take_while(|(id, _)| (id.topic_id, id.partition) == (Some(topic_id), partition))
-            .filter(|(_, it)| it.stray.reason.returns() && it.path.is_dir())
+            .filter(|(_, it)| it.stray.reason.is_auto_restored() && it.path.is_dir())
             .map(|(_, it)| it.clone())
             .collect();
         found.sort_by_key(|it| (it.stray.last_epoch, it.stray.end_offset));
         found
     }
 
-    /// Renames the closed log at `path` to a stray, which stays on disk but is not served.
-    pub(super) fn set_aside(
+    /// The log at `path` must be closed.
+    pub(super) fn rename_to_stray(
         &self,
         path: &Path,
-        name: Name,
+        name: PartitionName,
         reason: Reason,
         summary: Summary,
         checkpointed: CheckpointOffsets,
@@ -271,7 +268,7 @@ impl StrayStore {
         // Only warn if the description file cannot be written. The directory must be renamed
         // anyway, so that a full disk or a corrupt directory does not block a new log of the same
         // name.
-        if let Err(error) = stray::write_description(path, &entry.description()) {
+        if let Err(error) = stray::write_description(path, &entry.encode_description()) {
             tracing::warn!("failed to record why {} becomes a stray: {error}", path.display());
         }
         stray::rename(path, &entry.path)?;
@@ -283,17 +280,17 @@ impl StrayStore {
     pub(super) fn check_space(&self, path: &Path, bytes: u64) -> Result<(), StrayError> {
         let health = self.directories.health();
         if let Some(at) = health.containing(path) {
-            health.budget(at, Purpose::Stray, 0).spend(bytes)?;
+            health.budget(at, CopyPurpose::Stray, 0).try_reserve(bytes)?;
         }
         Ok(())
     }
 
-    /// Copies the end of an open log to a new stray (kept but not served), if the disk has space.
-    pub fn keep_suffix(
+    /// Copies the end of an open log to a new stray, if the disk has space.
+    pub fn save_suffix(
         &self,
         id: &TopicPartition,
         topic_id: Uuid,
-        copy: &SuffixCopy,
+        copy: &SuffixBackup,
         high_watermark: i64,
     ) -> Result<(), StrayError> {
         self.check_space(&copy.directory, copy.summary.size_bytes)?;
@@ -314,7 +311,7 @@ impl StrayStore {
             checkpointed,
         );
         entry.previous_epoch = copy.previous_epoch;
-        copy.execute(unique, &entry.description())?;
+        copy.execute(unique, &entry.encode_description())?;
         mutants::reach(RecoveryPath::SuffixKeptAsStray);
         self.add(entry);
         Ok(())
@@ -330,7 +327,7 @@ impl StrayStore {
         self.lock().insert(entry.stray.id(), entry);
     }
 
-    /// Moves a stray (a log kept but not served) to `path`, where it becomes a replica's log again.
+    /// Moves a stray to `path`, where it becomes a replica's log again.
     pub(super) fn restore_as_log(
         &self,
         entry: &StrayEntry,
@@ -343,8 +340,8 @@ impl StrayStore {
         stray::remove_description(path)
     }
 
-    /// Gives an unserved log (a stray) this topic name and id, so that it is served once that
-    /// topic's partition is assigned to this broker.
+    /// Gives a stray this topic name and id, so that it is served once that topic's partition is
+    /// assigned to this broker.
     pub fn adopt(&self, id: &StrayId, topic: String, topic_id: Uuid) -> Result<(), StrayError> {
         Ok(self.update(self.get(id)?, |entry| {
             (entry.stray.topic, entry.stray.topic_id) = (topic, Some(topic_id));
@@ -352,13 +349,13 @@ impl StrayStore {
         })?)
     }
 
-    /// Deletes an unserved log (a stray) at an operator's request.
+    /// Deletes a stray at an operator's request.
     pub fn discard(&self, id: &StrayId) -> Result<(), StrayError> {
-        Ok(self.delete(&self.get(id)?, partition_log::Reason::Operator)?)
+        Ok(self.delete(&self.get(id)?, partition_log::RemovalReason::Operator)?)
     }
 
-    /// Applies `change` to the entry of an unserved log (a stray), and writes the entry to disk.
-    /// Also rewrites the log's topic id if that changed.
+    /// Applies `change` to the entry of a stray, and writes the entry to disk. Also rewrites the
+    /// log's topic id if that changed.
     pub(super) fn update(
         &self,
         mut entry: StrayEntry,
@@ -369,7 +366,7 @@ impl StrayStore {
         if let Some(topic_id) = entry.stray.topic_id.filter(|it| before.topic_id != Some(*it)) {
             stray::write_topic_id(&entry.path, topic_id)?;
         }
-        stray::write_description(&entry.path, &entry.description())?;
+        stray::write_description(&entry.path, &entry.encode_description())?;
         let mut entries = self.lock();
         entries.remove(&before);
         entries.insert(entry.stray.id(), entry);
@@ -379,7 +376,7 @@ impl StrayStore {
     pub(super) fn delete(
         &self,
         entry: &StrayEntry,
-        reason: partition_log::Reason,
+        reason: partition_log::RemovalReason,
     ) -> Result<(), StorageError> {
         if entry.path.exists() {
             remove_files(DeletedLog::rename(&entry.path, Uuid::new_v4(), reason)?);

@@ -9,16 +9,16 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use security::AuditLog;
-use telemetry::{Counter, LogLimit};
+use telemetry::{Counter, LogRateLimiter};
 
-pub use requests::{Arrival, Requests};
-pub use traffic::{Topics, Traffic};
+pub use requests::{RequestStart, Requests};
+pub use traffic::{Traffic, TrafficByTopic};
 
 /// All counters of one broker.
 #[derive(Debug, Default)]
 pub struct Metrics {
     pub requests: Requests,
-    pub topics: Topics,
+    pub topics: TrafficByTopic,
     pub audit: AuditLog,
     pub throttled_requests: Counter,
     /// Changes of the ISR of partitions that this broker leads.
@@ -46,7 +46,7 @@ pub struct Connections {
     pub failed_reauthentications: Counter,
     /// Connections that were closed because their SASL session had expired.
     pub expired: Counter,
-    pub log: LogLimit,
+    pub log: LogRateLimiter,
 }
 
 impl Metrics {

@@ -4,7 +4,7 @@
 use std::time::Instant;
 
 use kafka::{ApiKey, ErrorCode, SERVED};
-use telemetry::{Counter, Durations, Histogram, Kind, Page};
+use telemetry::{Counter, Histogram, HistogramSnapshot, Kind, MetricsPage};
 
 /// The number of per-version counters for each API. It exceeds the highest version of any API.
 const VERSIONS: usize = 32;
@@ -19,9 +19,9 @@ const FETCH_FOLLOWER: &str = "FetchFollower";
 #[derive(Debug)]
 pub struct Requests {
     /// The metrics of each API, indexed like [`SERVED`]. The Fetch row counts only consumers.
-    rows: Vec<Row>,
+    rows: Vec<ApiMetrics>,
     /// The metrics of Fetch requests from followers.
-    follower_fetches: Row,
+    follower_fetches: ApiMetrics,
     /// The error counts, indexed like [`COUNTED_ERRORS`], then by error code + 1.
     errors: [Vec<Counter>; COUNTED_ERRORS.len()],
     /// Requests whose API or version is not served. Each closes its connection.
@@ -29,14 +29,14 @@ pub struct Requests {
 }
 
 #[derive(Debug, Default)]
-struct Row {
+struct ApiMetrics {
     versions: [Counter; VERSIONS],
     time: Histogram,
 }
 
 /// The API and arrival time of a request in progress.
 #[derive(Clone, Copy, Debug)]
-pub struct Arrival {
+pub struct RequestStart {
     /// The index of this request's metrics in `Requests::rows`, or `rows.len()` for a follower's
     /// Fetch, which is counted in `follower_fetches`.
     row: usize,
@@ -48,8 +48,8 @@ impl Default for Requests {
         let codes = ErrorCode::ALL.iter().map(|it| it.code() + 1).max().unwrap_or(0) as usize + 1;
         let counters = || (0..codes).map(|_| Counter::default()).collect();
         Self {
-            rows: SERVED.iter().map(|_| Row::default()).collect(),
-            follower_fetches: Row::default(),
+            rows: SERVED.iter().map(|_| ApiMetrics::default()).collect(),
+            follower_fetches: ApiMetrics::default(),
             errors: std::array::from_fn(|_| counters()),
             unsupported: Counter::default(),
         }
@@ -59,7 +59,7 @@ impl Default for Requests {
 impl Requests {
     /// Counts a request by the API key and version at the start of its frame. Returns `None` for an
     /// API that is not served.
-    pub fn arrived(&self, frame: &[u8], from_broker: bool) -> Option<Arrival> {
+    pub fn record_arrival(&self, frame: &[u8], from_broker: bool) -> Option<RequestStart> {
         let [a, b, c, d] = *frame.first_chunk::<4>()?;
         let key = ApiKey::try_from(i16::from_be_bytes([a, b])).ok()?;
         let row = match key {
@@ -67,19 +67,19 @@ impl Requests {
             _ => SERVED.binary_search_by_key(&key, |served| served.key).ok()?,
         };
         let version = usize::try_from(i16::from_be_bytes([c, d])).ok()?;
-        self.row(row).versions.get(version)?.increment();
-        Some(Arrival { row, at: Instant::now() })
+        self.api_metrics(row).versions.get(version)?.increment();
+        Some(RequestStart { row, at: Instant::now() })
     }
 
     /// Records the latency of a request when its response is queued for sending.
-    pub fn completed(&self, arrival: Option<Arrival>) {
-        if let Some(Arrival { row, at }) = arrival {
-            self.row(row).time.record(at.elapsed());
+    pub fn record_completion(&self, arrival: Option<RequestStart>) {
+        if let Some(RequestStart { row, at }) = arrival {
+            self.api_metrics(row).time.record(at.elapsed());
         }
     }
 
     /// Counts a partition-level error.
-    pub fn failed(&self, key: ApiKey, code: ErrorCode) {
+    pub fn record_error(&self, key: ApiKey, code: ErrorCode) {
         let api = COUNTED_ERRORS.iter().position(|it| *it == key);
         let counter = api.and_then(|api| self.errors[api].get((code.code() + 1) as usize));
         if let Some(counter) = counter {
@@ -87,12 +87,12 @@ impl Requests {
         }
     }
 
-    fn row(&self, row: usize) -> &Row {
+    fn api_metrics(&self, row: usize) -> &ApiMetrics {
         self.rows.get(row).unwrap_or(&self.follower_fetches)
     }
 
     /// The metrics of each API that has received a request, with Kafka's name for that API.
-    fn used(&self) -> impl Iterator<Item = (&'static str, &Row)> {
+    fn used_apis(&self) -> impl Iterator<Item = (&'static str, &ApiMetrics)> {
         let served = SERVED.iter().zip(&self.rows).map(|(served, row)| match served.key {
             ApiKey::Fetch => (FETCH_CONSUMER, row),
             key => (key.name(), row),
@@ -101,13 +101,13 @@ impl Requests {
         all.filter(|(_, row)| row.versions.iter().any(|it| it.get() > 0))
     }
 
-    pub fn write(&self, page: &mut Page) {
+    pub fn write(&self, page: &mut MetricsPage) {
         let name = "janus_unsupported_requests_total";
         let help = "Requests with an API or version that is not served";
         page.family(name, Kind::Counter, help).sample(&[], self.unsupported.get());
         let name = "kafka_network_requestmetrics_requests_total";
         let mut family = page.family(name, Kind::Counter, "Requests");
-        for (request, row) in self.used() {
+        for (request, row) in self.used_apis() {
             let versions = row.versions.iter().enumerate().filter(|(_, count)| count.get() > 0);
             for (version, count) in versions {
                 let version = version.to_string();
@@ -128,9 +128,9 @@ impl Requests {
         let name = "kafka_network_requestmetrics_totaltimems";
         let help = "Milliseconds from receiving a request to sending its response";
         let mut family = page.family(name, Kind::Summary, help);
-        let mut fetches = [Durations::default(), Durations::default()];
-        for (request, row) in self.used() {
-            let (all, recent) = row.time.all_and_recent();
+        let mut fetches = [HistogramSnapshot::default(), HistogramSnapshot::default()];
+        for (request, row) in self.used_apis() {
+            let (all, recent) = row.time.total_and_recent_snapshots();
             all.write_summary_ms(&recent, &mut family, &[("request", request)]);
             if [FETCH_CONSUMER, FETCH_FOLLOWER].contains(&request) {
                 fetches[0].merge(&all);
@@ -142,7 +142,7 @@ impl Requests {
         let name = "janus_network_request_seconds";
         let help = "Seconds from receiving a request to sending its response";
         let mut family = page.family(name, Kind::Histogram, help);
-        for (request, row) in self.used() {
+        for (request, row) in self.used_apis() {
             row.time.write_seconds(&mut family, &[("request", request)]);
         }
     }
@@ -156,14 +156,14 @@ mod tests {
     fn requests_are_counted_by_sender_and_error() {
         let requests = Requests::default();
         let fetch = [0, 1, 0, 17, 0, 0];
-        requests.completed(requests.arrived(&fetch, true));
-        requests.completed(requests.arrived(&fetch, false));
-        requests.failed(ApiKey::Produce, ErrorCode::NotLeaderOrFollower);
-        requests.failed(ApiKey::Produce, ErrorCode::UnknownServerError);
+        requests.record_completion(requests.record_arrival(&fetch, true));
+        requests.record_completion(requests.record_arrival(&fetch, false));
+        requests.record_error(ApiKey::Produce, ErrorCode::NotLeaderOrFollower);
+        requests.record_error(ApiKey::Produce, ErrorCode::UnknownServerError);
         for invalid in [&[0, 1][..], &[0, 1, 0, 99], &[0, 1, 255, 255], &[99, 99, 0, 0]] {
-            assert!(requests.arrived(invalid, false).is_none());
+            assert!(requests.record_arrival(invalid, false).is_none());
         }
-        let mut page = Page::default();
+        let mut page = MetricsPage::default();
         requests.write(&mut page);
         let text = page.finish();
         for line in [

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use telemetry::{Counter, Kind, Page};
+use telemetry::{Counter, Kind, MetricsPage};
 
 /// The traffic of one topic on this broker. All local replicas of the topic share it.
 #[derive(Debug, Default)]
@@ -48,16 +48,15 @@ const REPLICATION: [MetricFamily; 2] = [
     ("replicationbytesout", "Bytes sent to followers", |it| &it.replication_bytes_out),
 ];
 
-/// The traffic of all topics.
 #[derive(Debug, Default)]
-pub struct Topics {
+pub struct TrafficByTopic {
     hosted: Mutex<BTreeMap<Arc<str>, Arc<Traffic>>>,
     /// The combined traffic of all topics without a local replica. Removed topics are folded in
     /// here, so that the totals never decrease.
     other: Traffic,
 }
 
-impl Topics {
+impl TrafficByTopic {
     /// Returns the counters of a topic, for a replica that is being opened.
     pub fn of(&self, topic: &Arc<str>) -> Arc<Traffic> {
         let mut hosted = locks::lock(&self.hosted);
@@ -65,7 +64,7 @@ impl Topics {
     }
 
     /// The counters for requests to partitions that this broker does not host.
-    pub fn other(&self) -> &Traffic {
+    pub fn unhosted(&self) -> &Traffic {
         &self.other
     }
 
@@ -85,7 +84,7 @@ impl Topics {
         hosted.clone()
     }
 
-    pub fn write(&self, page: &mut Page) {
+    pub fn write(&self, page: &mut MetricsPage) {
         let hosted = self.hosted();
         let total = |counter: fn(&Traffic) -> &Counter| {
             let sum: u64 = hosted.values().map(|traffic| counter(traffic).get()).sum();
@@ -110,8 +109,8 @@ impl Topics {
 mod tests {
     use super::*;
 
-    fn sample(topics: &Topics, labels: &str) -> Option<u64> {
-        let mut page = Page::default();
+    fn sample(topics: &TrafficByTopic, labels: &str) -> Option<u64> {
+        let mut page = MetricsPage::default();
         topics.write(&mut page);
         let text = page.finish();
         let begin = format!("kafka_server_brokertopicmetrics_bytesin_total{labels} ");
@@ -120,7 +119,7 @@ mod tests {
 
     #[test]
     fn totals_include_deleted_topics() {
-        let topics = Topics::default();
+        let topics = TrafficByTopic::default();
         let orders = topics.of(&"orders".into());
         orders.bytes_in.add(10);
         topics.of(&"orders".into()).bytes_in.add(5);

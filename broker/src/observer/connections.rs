@@ -1,11 +1,11 @@
 //! Metrics of connections and authentication, by listener.
 
-use telemetry::{Kind, Page};
+use telemetry::{Kind, MetricsPage};
 
 use crate::metrics::{Connections, Metrics};
 use crate::network::NetworkConfig;
 
-pub(super) fn write_missing_keys(network: &NetworkConfig, page: &mut Page) {
+pub(super) fn write_missing_keys(network: &NetworkConfig, page: &mut MetricsPage) {
     let help = "1 while a listener cannot verify tokens, because it has not loaded the JWKS";
     let mut family = page.family("janus_oauth_keys_missing", Kind::Gauge, help);
     for (name, listener) in &network.listeners {
@@ -13,7 +13,7 @@ pub(super) fn write_missing_keys(network: &NetworkConfig, page: &mut Page) {
     }
 }
 
-pub(super) fn write(metrics: &Metrics, page: &mut Page) {
+pub(super) fn write(metrics: &Metrics, page: &mut MetricsPage) {
     let listeners = metrics.listeners();
     let mut family = |name: &str, kind, help, value: fn(&Connections) -> u64| {
         let name = format!("kafka_server_socket_server_metrics_{name}");

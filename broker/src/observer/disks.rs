@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 
 use partition_log::DiskSpace;
-use telemetry::{Kind, Page};
+use telemetry::{Kind, MetricsPage};
 
 use crate::metrics::Metrics;
 use crate::replica::Replicas;
 
 /// Writes the metrics of each log directory. Sizes that cannot be read are omitted.
-pub(super) fn write(page: &mut Page, replicas: &Replicas) {
+pub(super) fn write(page: &mut MetricsPage, replicas: &Replicas) {
     let (directories, health) = (replicas.logs().directories(), replicas.logs().health());
     let disks: BTreeMap<usize, (String, Option<DiskSpace>)> = directories
-        .working()
+        .healthy()
         .map(|(at, it)| (at, (it.path.display().to_string(), health.disk_space(at).ok())))
         .collect();
     page.gauge(
@@ -40,7 +40,7 @@ pub(super) fn write(page: &mut Page, replicas: &Replicas) {
 }
 
 /// Writes the counters of the background corruption scan (scrubber) and of log repairs.
-pub(super) fn write_corruption(page: &mut Page, metrics: &Metrics) {
+pub(super) fn write_corruption(page: &mut MetricsPage, metrics: &Metrics) {
     for (name, help, counter) in [
         (
             "janus_corrupt_ranges_found_total",
@@ -70,7 +70,7 @@ pub(super) fn write_corruption(page: &mut Page, metrics: &Metrics) {
 
 /// Writes this process's disk read and write totals, as gauges like Kafka. They have no samples if
 /// the kernel lacks I/O accounting.
-pub(super) fn write_traffic(page: &mut Page) {
+pub(super) fn write_traffic(page: &mut MetricsPage) {
     let (read, written) = procinfo::own_disk_bytes().unzip();
     for (kind, help, bytes) in [
         ("read", "Bytes that this process has read from disks", read),

@@ -14,12 +14,12 @@ use std::time::Duration;
 use group_state::request::{FetchOffsets, ListGroups};
 use group_state::{Name, Reply, Request, State};
 use recorder::ReplicaSample;
-use telemetry::{Check, Kind, Observed, Page, Process};
+use telemetry::{HealthCheck, Kind, MetricsPage, MonitoredServer, ProcessMetrics};
 use tokio::time::timeout;
 
 use crate::broker::Broker;
 use crate::clock::monotonic_ms;
-use crate::control::Intent;
+use crate::control::RequestedState;
 use crate::groups::Groups;
 use crate::limits::MEASURED_GROUPS;
 
@@ -31,12 +31,12 @@ const SAMPLED_PARTITIONS: i32 = 32;
 /// The broker's implementation of the metrics and health endpoints.
 pub struct Observer {
     broker: Arc<Broker>,
-    process: Process,
+    process: ProcessMetrics,
 }
 
 impl Observer {
     pub fn new(broker: Arc<Broker>) -> Self {
-        Self { broker, process: Process::default() }
+        Self { broker, process: ProcessMetrics::default() }
     }
 }
 
@@ -49,19 +49,19 @@ enum BrokerState {
     PendingControlledShutdown = 6,
 }
 
-impl Observed for Observer {
+impl MonitoredServer for Observer {
     /// The broker is ready when its logs are recovered, it is registered and not fenced, and its
     /// lease is valid.
-    fn ready(&self) -> Result<(), String> {
+    fn check_ready(&self) -> Result<(), String> {
         let broker = &self.broker;
         if let Some(conflict) = broker.membership.rejection.message() {
             return Err(conflict);
         }
         match *self.broker.membership.intent.borrow() {
-            Intent::StayFenced => return Err("logs are still loading".into()),
-            Intent::ReadOnly => return Err("a disk is full".into()),
-            Intent::ShutDown => return Err("stopping".into()),
-            Intent::Serve => {}
+            RequestedState::StayFenced => return Err("logs are still loading".into()),
+            RequestedState::ReadOnly => return Err("a disk is full".into()),
+            RequestedState::ShutDown => return Err("stopping".into()),
+            RequestedState::Serve => {}
         }
         let epoch = broker.membership.epoch();
         if epoch < 0 {
@@ -76,12 +76,12 @@ impl Observed for Observer {
         Ok(())
     }
 
-    fn can_stop(&self, allow_downtime: bool) -> Check {
+    fn can_stop(&self, allow_downtime: bool) -> HealthCheck {
         Box::pin(std::future::ready(can_stop::check(&self.broker, allow_downtime)))
     }
 
-    fn in_sync(&self) -> Result<(), String> {
-        self.ready()?;
+    fn check_in_sync(&self) -> Result<(), String> {
+        self.check_ready()?;
         let network = self.broker.network.config();
         if let Some((name, _)) = network.listeners.iter().find(|(_, it)| it.security.lacks_keys()) {
             return Err(format!("listener {name} has not loaded the OAuth provider's keys"));
@@ -93,14 +93,14 @@ impl Observed for Observer {
         behind.next().map_or(Ok(()), |it| Err(format!("not in the ISR of {}", it.id)))
     }
 
-    fn sample(&self, topic: &str) -> Vec<ReplicaSample> {
+    fn sample_replicas(&self, topic: &str) -> Vec<ReplicaSample> {
         let image = self.broker.image();
         let Some(topic) = image.topics.get(topic) else { return Vec::new() };
         let sample = |index| self.broker.replicas.find(topic.id, index).ok()?.sample();
         (0..SAMPLED_PARTITIONS).filter_map(sample).collect()
     }
 
-    fn measure(&self, page: &mut Page) {
+    fn write_metrics(&self, page: &mut MetricsPage) {
         let metrics = &self.broker.metrics;
         metrics.topics.write(page);
         metrics.requests.write(page);
@@ -111,7 +111,7 @@ impl Observed for Observer {
         let image = self.broker.image();
         let finalized =
             image.cluster_id.as_ref().map(|_| image.feature_levels.clone().unwrap_or_default());
-        telemetry::write_build(page, &build.id, &supported, |it| {
+        telemetry::write_build_metrics(page, &build.id, &supported, |it| {
             Some(finalized.as_ref()?.level(it))
         });
         let idle = self.process.write_runtime(page);
@@ -184,20 +184,20 @@ impl Observer {
 
     fn state(&self) -> BrokerState {
         match *self.broker.membership.intent.borrow() {
-            Intent::StayFenced | Intent::ReadOnly => BrokerState::Recovery,
-            Intent::ShutDown => BrokerState::PendingControlledShutdown,
-            Intent::Serve if self.is_active() => BrokerState::Running,
-            Intent::Serve => BrokerState::Starting,
+            RequestedState::StayFenced | RequestedState::ReadOnly => BrokerState::Recovery,
+            RequestedState::ShutDown => BrokerState::PendingControlledShutdown,
+            RequestedState::Serve if self.is_active() => BrokerState::Running,
+            RequestedState::Serve => BrokerState::Starting,
         }
     }
 
     /// Writes the states and committed offsets of the groups that this broker coordinates.
-    fn write_groups(&self, page: &mut Page) {
+    fn write_groups(&self, page: &mut MetricsPage) {
         let groups = self.broker.groups.clone();
         // Block the metrics scrape's own thread while the groups are fetched, so that the
         // coordinators' threads never block.
-        let fetching = timeout(GROUPS_TIMEOUT, fetch_groups(groups));
-        let Ok(Coordinated { states, members, offsets, left_out }) =
+        let fetching = timeout(GROUPS_TIMEOUT, collect_group_metrics(groups));
+        let Ok(GroupMetrics { states, members, offsets, left_out }) =
             tokio::runtime::Handle::current().block_on(fetching)
         else {
             return;
@@ -248,7 +248,7 @@ impl Observer {
         let name = "kafka_consumergroup_current_offset";
         let help = "Committed offset of a consumer group, reported by its coordinator";
         let mut family = page.family(name, Kind::Gauge, help);
-        for Position { group, topic, partition, offset } in offsets {
+        for GroupOffset { group, topic, partition, offset } in offsets {
             let partition = partition.to_string();
             let labels =
                 [("consumergroup", &*group), ("topic", &*topic), ("partition", &partition)];
@@ -257,7 +257,7 @@ impl Observer {
     }
 
     /// Writes the broker's state, registration, lease and metadata position.
-    fn write_membership(&self, page: &mut Page) {
+    fn write_membership(&self, page: &mut MetricsPage) {
         let (broker, now_ms) = (&self.broker, monotonic_ms());
         let published = broker.membership.images.published();
         page.gauge(
@@ -281,7 +281,7 @@ impl Observer {
             "ID and first advertised address of this broker",
         );
         if let Some(listener) = image.brokers.get(&id).and_then(|it| it.listeners.first()) {
-            let address = config::address::endpoint(&listener.host, listener.port);
+            let address = config::address::format_host_port(&listener.host, listener.port);
             family.sample(&[("id", &id.to_string()), ("address", &address)], 1);
         }
         page.gauge("janus_metadata_offset", "Offset of the newest metadata", published.offset);
@@ -295,7 +295,11 @@ impl Observer {
             "Controller term, increased by every controller election",
             published.epoch.term,
         );
-        page.gauge("janus_ready", "Whether the server is ready", u8::from(self.ready().is_ok()));
+        page.gauge(
+            "janus_ready",
+            "Whether the server is ready",
+            u8::from(self.check_ready().is_ok()),
+        );
         page.gauge(
             "janus_broker_epoch",
             "Epoch of the registration, or -1",
@@ -320,7 +324,7 @@ impl Observer {
     }
 }
 
-struct Position {
+struct GroupOffset {
     group: Name,
     topic: Name,
     partition: i32,
@@ -328,17 +332,17 @@ struct Position {
 }
 
 #[derive(Default)]
-struct Coordinated {
+struct GroupMetrics {
     /// The type and the state of each group.
     states: Vec<(&'static str, &'static str)>,
     members: Vec<(Name, usize)>,
-    offsets: Vec<Position>,
+    offsets: Vec<GroupOffset>,
     left_out: usize,
 }
 
-async fn fetch_groups(groups: Arc<Groups>) -> Coordinated {
+async fn collect_group_metrics(groups: Arc<Groups>) -> GroupMetrics {
     let list = Request::ListGroups(ListGroups { states: Vec::new(), types: Vec::new() });
-    let mut found = Coordinated::default();
+    let mut found = GroupMetrics::default();
     let mut ids = Vec::new();
     for reply in groups.call_all(list).await {
         let Reply::ListGroups(Ok(listed)) = reply else { continue };
@@ -361,7 +365,7 @@ async fn fetch_groups(groups: Arc<Groups>) -> Coordinated {
         for topic in topics {
             let name = topic.topic;
             found.offsets.extend(topic.partitions.into_iter().filter(|it| it.offset >= 0).map(
-                |it| Position {
+                |it| GroupOffset {
                     group: group.clone(),
                     topic: name.clone(),
                     partition: it.partition,

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use config::setting;
 use metadata::ClusterImage;
-use telemetry::{Kind, Page};
+use telemetry::{Kind, MetricsPage};
 
 use crate::broker::Broker;
 use crate::clock::now_ms;
 use crate::limits::MEASURED_PARTITIONS;
-use crate::replica::Measured;
+use crate::replica::ReplicaMetrics;
 
 /// As in Kafka, a transaction counts as late once it has been open for `transaction.max.timeout.ms`
 /// plus this margin.
@@ -19,7 +19,7 @@ const LATE_TRANSACTION_MARGIN_MS: i64 = 5 * 60 * 1000;
 struct Replica<'a> {
     partition: &'a Arc<metadata::Partition>,
     /// The replica's metrics, or `None` if its log could not be opened.
-    measured: Option<Measured>,
+    measured: Option<ReplicaMetrics>,
     leads: bool,
 }
 
@@ -28,35 +28,35 @@ impl Replica<'_> {
         self.leads && self.partition.isr.len() < self.partition.replicas.len()
     }
 
-    fn in_sync_compares(&self, how: std::cmp::Ordering) -> bool {
+    fn isr_size_vs_min_is(&self, how: std::cmp::Ordering) -> bool {
         // The effective `min.insync.replicas` is capped at the number of replicas.
         let min_isr = self.measured.map_or(1, |it| it.min_isr).min(self.partition.replicas.len());
         self.leads && self.partition.isr.len().cmp(&min_isr) == how
     }
 
     fn is_under_min_isr(&self) -> bool {
-        self.in_sync_compares(std::cmp::Ordering::Less)
+        self.isr_size_vs_min_is(std::cmp::Ordering::Less)
     }
 
     fn is_at_min_isr(&self) -> bool {
-        self.in_sync_compares(std::cmp::Ordering::Equal)
+        self.isr_size_vs_min_is(std::cmp::Ordering::Equal)
     }
 
-    fn is_reassigned(&self) -> bool {
+    fn is_reassigning(&self) -> bool {
         let partition = &self.partition;
         self.leads
             && !(partition.adding_replicas.is_empty() && partition.removing_replicas.is_empty())
     }
 }
 
-pub(super) fn write(page: &mut Page, broker: &Broker, image: &ClusterImage) {
+pub(super) fn write(page: &mut MetricsPage, broker: &Broker, image: &ClusterImage) {
     let me = broker.options.id;
     let replicas: Vec<Replica<'_>> = image
         .partitions_on(me)
         .filter_map(|partition| {
             let topic = image.topics.get(&partition.id.topic)?;
             let hosted = broker.replicas.find(topic.id, partition.id.partition).ok();
-            let measured = hosted.and_then(|it| it.measure());
+            let measured = hosted.and_then(|it| it.metrics_snapshot());
             Some(Replica { partition, measured, leads: partition.leader == Some(me) })
         })
         .collect();
@@ -64,7 +64,7 @@ pub(super) fn write(page: &mut Page, broker: &Broker, image: &ClusterImage) {
     write_transactions(
         page,
         &replicas,
-        broker.settings.get(setting!("transaction.max.timeout.ms").long()),
+        broker.settings.get(setting!("transaction.max.timeout.ms").widen_to_i64()),
     );
     let shown = &replicas[..replicas.len().min(MEASURED_PARTITIONS)];
     page.gauge(
@@ -72,10 +72,10 @@ pub(super) fn write(page: &mut Page, broker: &Broker, image: &ClusterImage) {
         "Replicas omitted from the per-partition metrics because of the series limit",
         replicas.len() - shown.len(),
     );
-    write_each(page, shown);
+    write_per_partition(page, shown);
 }
 
-fn write_counts(page: &mut Page, replicas: &[Replica<'_>]) {
+fn write_counts(page: &mut MetricsPage, replicas: &[Replica<'_>]) {
     let mut gauge = |name: &str, help: &str, which: fn(&Replica<'_>) -> bool| {
         let count = replicas.iter().filter(|it| which(it)).count();
         page.gauge(&format!("kafka_server_replicamanager_{name}"), help, count);
@@ -94,7 +94,7 @@ fn write_counts(page: &mut Page, replicas: &[Replica<'_>]) {
     gauge("offlinereplicacount", "Replicas that this broker could not open", |it| {
         it.measured.is_none()
     });
-    gauge("reassigningpartitions", "Leader partitions being reassigned", |it| it.is_reassigned());
+    gauge("reassigningpartitions", "Leader partitions being reassigned", |it| it.is_reassigning());
     let corrupt = replicas.iter().filter_map(|it| Some(it.measured?.corrupt_ranges));
     page.gauge(
         "janus_corrupt_ranges",
@@ -110,7 +110,7 @@ fn write_counts(page: &mut Page, replicas: &[Replica<'_>]) {
     .sample(&[("clientid", "Replica")], lag);
 }
 
-fn write_transactions(page: &mut Page, replicas: &[Replica<'_>], timeout_max_ms: i64) {
+fn write_transactions(page: &mut MetricsPage, replicas: &[Replica<'_>], timeout_max_ms: i64) {
     let now_ms = now_ms();
     let ages_ms = replicas.iter().filter(|it| it.leads).filter_map(|it| {
         Some(now_ms.saturating_sub(it.measured?.oldest_transaction_start_ms?).max(0))
@@ -127,8 +127,7 @@ fn write_transactions(page: &mut Page, replicas: &[Replica<'_>], timeout_max_ms:
     );
 }
 
-/// Writes the metric families that have one sample per partition.
-fn write_each(page: &mut Page, replicas: &[Replica<'_>]) {
+fn write_per_partition(page: &mut MetricsPage, replicas: &[Replica<'_>]) {
     let mut each = |name: &str, help: &str, value: &dyn Fn(&Replica<'_>) -> Option<i64>| {
         let mut family = page.family(name, Kind::Gauge, help);
         for replica in replicas {

@@ -1,11 +1,11 @@
 //! Metrics of strays (logs that this broker keeps but does not serve), and of followers that
 //! stopped replicating because their leader lacks committed records.
 
-use telemetry::Page;
+use telemetry::MetricsPage;
 
 use crate::replica::Replicas;
 
-pub(super) fn write(page: &mut Page, replicas: &Replicas) {
+pub(super) fn write(page: &mut MetricsPage, replicas: &Replicas) {
     let strays = replicas.strays();
     let bytes = strays.iter().map(|it| it.size_bytes).fold(0, u64::saturating_add);
     page.gauge("janus_stray_logs", "Logs and log suffixes kept as strays", strays.len());

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use metadata::{ClusterImage, TRANSACTION_STATE_TOPIC};
-use telemetry::{Kind, Page};
+use telemetry::{Kind, MetricsPage};
 use transaction_state::State;
 
 use crate::broker::Broker;
@@ -13,7 +13,7 @@ use crate::transactions::is_enabled;
 const SHARDS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Writes the transaction coordinator's metrics to `page`. Blocks the calling thread.
-pub(super) fn write(page: &mut Page, broker: &Broker, image: &ClusterImage) {
+pub(super) fn write(page: &mut MetricsPage, broker: &Broker, image: &ClusterImage) {
     let transactions = &broker.transactions;
     let counters = &transactions.marker_sender.counters;
     let help = "Transactions that this coordinator has completed";

@@ -8,10 +8,10 @@ use metadata::BrokerId;
 
 /// The fetch times of each follower. The Fetch handler updates them, and the ISR task reads them.
 #[derive(Debug, Default)]
-pub struct Contacts(Mutex<BTreeMap<BrokerId, Contact>>);
+pub struct FollowerFetchTimes(Mutex<BTreeMap<BrokerId, FetchTimes>>);
 
 #[derive(Debug, Clone, Copy)]
-struct Contact {
+struct FetchTimes {
     last_ms: i64,
     /// When the follower's latest burst of Fetch requests began.
     burst_ms: i64,
@@ -23,9 +23,9 @@ struct Contact {
 /// all its queued requests in a single burst.
 const BURST_MS: i64 = 100;
 
-impl Contacts {
-    pub fn fetched(&self, broker: BrokerId, now_ms: i64) {
-        let first = Contact { last_ms: now_ms, burst_ms: now_ms, previous_burst_ms: None };
+impl FollowerFetchTimes {
+    pub fn record_fetch(&self, broker: BrokerId, now_ms: i64) {
+        let first = FetchTimes { last_ms: now_ms, burst_ms: now_ms, previous_burst_ms: None };
         let mut contacts = self.lock();
         let contact = contacts.entry(broker).or_insert(first);
         contact.last_ms = now_ms;
@@ -42,11 +42,11 @@ impl Contacts {
     }
 
     /// When the broker's last Fetch request arrived, or `None` if it has sent none.
-    pub fn last_ms(&self, broker: BrokerId) -> Option<i64> {
+    pub fn last_fetch_ms(&self, broker: BrokerId) -> Option<i64> {
         self.lock().get(&broker).map(|it| it.last_ms)
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<BrokerId, Contact>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<BrokerId, FetchTimes>> {
         locks::lock(&self.0)
     }
 }

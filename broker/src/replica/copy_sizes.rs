@@ -15,7 +15,7 @@ use metadata::{BrokerId, ClusterImage, TopicPartition};
 
 use super::{ReplicaKey, Replicas};
 use crate::clock::monotonic_ms;
-use crate::control::Images;
+use crate::control::ImagePublisher;
 use crate::peer::{PeerConnection, PeerError, PeerOptions};
 
 const DESCRIBE_LOG_DIRS_VERSION: i16 = 4;
@@ -24,29 +24,29 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The replicas whose log sizes to request from one leader, grouped by topic.
-type Wanted = Vec<(ReplicaKey, TopicPartition)>;
+type ReplicasToQuery = Vec<(ReplicaKey, TopicPartition)>;
 type Sizes = Vec<(ReplicaKey, Option<u64>)>;
 
-pub struct CopySizes {
+pub struct LeaderSizeFetcher {
     pub replicas: Arc<Replicas>,
     pub peer: PeerOptions,
-    pub images: Images,
+    pub images: ImagePublisher,
 }
 
-impl CopySizes {
+impl LeaderSizeFetcher {
     /// Requests the log sizes of lost replicas from their leaders, until the task is dropped.
     pub async fn run(self) {
-        let copies = self.replicas.logs().copies();
+        let copies = self.replicas.logs().repair_copies();
         let (mut requests, mut asked) = (FuturesUnordered::new(), BTreeSet::new());
         loop {
-            let due = by_leader(&self.images.load(), copies.due_for_size(monotonic_ms()));
+            let due = by_leader(&self.images.load(), copies.due_for_size_request(monotonic_ms()));
             for (leader, wanted) in due {
                 if leader != self.peer.me && asked.insert(leader) {
-                    requests.push(self.ask(leader, wanted));
+                    requests.push(self.fetch_sizes(leader, wanted));
                 }
             }
             tokio::select! {
-                () = copies.size_needed() => {}
+                () = copies.wait_for_size_request() => {}
                 () = tokio::time::sleep(POLL_INTERVAL), if copies.lacks_sizes() => {}
                 Some((leader, sizes)) = requests.next() => {
                     asked.remove(&leader);
@@ -56,12 +56,12 @@ impl CopySizes {
         }
     }
 
-    async fn ask(&self, leader: BrokerId, wanted: Wanted) -> (BrokerId, Sizes) {
+    async fn fetch_sizes(&self, leader: BrokerId, wanted: ReplicasToQuery) -> (BrokerId, Sizes) {
         let response = self.call(leader, request(&wanted)).await.unwrap_or_else(|error| {
             tracing::debug!("asking broker {leader} for the sizes of its logs: {error}");
             DescribeLogDirsResponse::default()
         });
-        (leader, sizes(&wanted, &response))
+        (leader, sizes_from_response(&wanted, &response))
     }
 
     async fn call(
@@ -76,8 +76,8 @@ impl CopySizes {
     }
 }
 
-fn by_leader(image: &ClusterImage, keys: Vec<ReplicaKey>) -> BTreeMap<BrokerId, Wanted> {
-    let mut by_leader: BTreeMap<BrokerId, Wanted> = BTreeMap::new();
+fn by_leader(image: &ClusterImage, keys: Vec<ReplicaKey>) -> BTreeMap<BrokerId, ReplicasToQuery> {
+    let mut by_leader: BTreeMap<BrokerId, ReplicasToQuery> = BTreeMap::new();
     for key in keys {
         if let Some(topic) = image.topic_by_id(&key.0)
             && let Some(partition) = image.partition(&topic.name, key.1)
@@ -97,7 +97,10 @@ fn request(wanted: &[(ReplicaKey, TopicPartition)]) -> DescribeLogDirsRequest {
     DescribeLogDirsRequest { topics: Some(topics.collect()) }
 }
 
-fn sizes(wanted: &[(ReplicaKey, TopicPartition)], response: &DescribeLogDirsResponse) -> Sizes {
+fn sizes_from_response(
+    wanted: &[(ReplicaKey, TopicPartition)],
+    response: &DescribeLogDirsResponse,
+) -> Sizes {
     let mut reported: BTreeMap<(&str, i32), i64> = BTreeMap::new();
     for topic in response.results.iter().flat_map(|it| &it.topics) {
         for log in topic.partitions.iter().filter(|it| !it.is_future_key) {

@@ -22,21 +22,21 @@ use crate::control::Membership;
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub struct FailureMonitor {
+pub struct DirectoryFailureMonitor {
     pub replicas: Arc<Replicas>,
     pub membership: Membership,
 }
 
-impl FailureMonitor {
+impl DirectoryFailureMonitor {
     /// Takes the replicas in failed log directories offline, until the task is dropped.
     pub async fn run(self) {
         let directories = self.replicas.logs().directories();
         let mut status = directories.health().subscribe();
         loop {
             status.mark_unchanged();
-            self.await_retirement().await;
-            if !directories.unconfirmed().is_empty() {
-                self.confirm().await;
+            self.wait_for_logs_closed().await;
+            if !directories.unconfirmed_offline().is_empty() {
+                self.confirm_offline_replicas().await;
                 sleep(CHECK_INTERVAL).await;
             } else if status.changed().await.is_err() {
                 return;
@@ -47,26 +47,26 @@ impl FailureMonitor {
     /// Waits for the thread that applies metadata updates to close the logs in failed directories.
     /// Exits the process after `log.dir.failure.timeout.ms`, because only a restart helps if a
     /// write hangs.
-    async fn await_retirement(&self) {
+    async fn wait_for_logs_closed(&self) {
         let (logs, began) = (self.replicas.logs(), Instant::now());
         let timeout_ms =
             self.replicas.options().settings.get(setting!("log.dir.failure.timeout.ms"));
-        while let Some(&at) = logs.directories().awaiting_retirement().first() {
+        while let Some(&at) = logs.directories().failed_with_open_logs().first() {
             if began.elapsed() > Duration::from_millis(timeout_ms.unsigned_abs()) {
                 let error = "the logs of a failed directory did not close within \
                              log.dir.failure.timeout.ms";
                 logs.health().abort(&logs.directories()[at].path, &error);
             }
-            logs.copies().request_open();
+            logs.repair_copies().request_open_retry();
             sleep(CHECK_INTERVAL).await;
         }
     }
 
-    async fn confirm(&self) {
+    async fn confirm_offline_replicas(&self) {
         let (logs, me) = (self.replicas.logs(), self.replicas.options().me);
         // List the replicas in failed directories before catching up with the controller. Those
         // listed are already offline on this broker, so no later state report can mark them online.
-        let keys = logs.directories().unconfirmed();
+        let keys = logs.directories().unconfirmed_offline();
         if self.replicas.states().is_reporting()
             || self.membership.controller.catch_up(CATCH_UP_TIMEOUT).await.is_err()
         {
@@ -78,8 +78,8 @@ impl FailureMonitor {
             state.is_some_and(|it| it.replica_state(me) == ReplicaState::Offline)
         };
         for key in keys.into_iter().filter(is_offline) {
-            logs.directories().confirm(key);
-            logs.copies().request_open();
+            logs.directories().confirm_offline(key);
+            logs.repair_copies().request_open_retry();
         }
     }
 }

@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use kafka::Str;
 use metadata::{BrokerId, Uuid};
-use replica_state::{FetchParams, Moves, ReadOutcome, Session, SessionCache};
+use replica_state::{FetchParams, ReadOutcome, Session, SessionCache, WakeOn};
 use security::{Acls, Principal};
 
-use super::waiting::Signal;
+use super::waiting::ReaderSignal;
 use super::{Partition, ReplicaError};
 use crate::clock::monotonic_ms;
 use crate::limits::SESSION_PARTITIONS;
@@ -30,21 +30,21 @@ pub struct SessionKey {
 }
 
 /// The local replica of one partition in a fetch session, and the subscription to its changes.
-pub struct Hosted {
+pub struct LocalReplica {
     /// The cached local replica, or `None` while this broker does not host the partition.
     pub partition: Option<Arc<Partition>>,
     pub subscription: Option<usize>,
 }
 
-pub type Entry = replica_state::Entry<SessionKey, Hosted>;
+pub type Entry = replica_state::Entry<SessionKey, LocalReplica>;
 
 pub struct FetchSession {
     pub id: i32,
     /// The epoch that the next request must carry.
     pub next_epoch: i32,
-    moves: Moves,
-    pub signal: Arc<Signal>,
-    partitions: Session<SessionKey, Hosted>,
+    moves: WakeOn,
+    pub signal: Arc<ReaderSignal>,
+    partitions: Session<SessionKey, LocalReplica>,
     /// Whether the session subscribes to offset changes of its partitions. That takes every
     /// partition's lock, so a request without a session subscribes only when it has to wait.
     subscribes: bool,
@@ -56,7 +56,7 @@ pub struct FetchSession {
 
 impl FetchSession {
     /// Creates an empty fetch session. With `id` 0, it lives for only one request.
-    pub fn new(id: i32, moves: Moves) -> Self {
+    pub fn new(id: i32, moves: WakeOn) -> Self {
         Self {
             id,
             next_epoch: 1,
@@ -71,14 +71,14 @@ impl FetchSession {
 
     /// Adds a partition to the session or updates its fetch parameters, so that this fetch reads
     /// it.
-    pub fn want(
+    pub fn add_or_update(
         &mut self,
         key: SessionKey,
         wanted: FetchParams,
         find: impl FnOnce(&SessionKey) -> Option<Arc<Partition>>,
     ) {
-        let host = |key: &SessionKey| Hosted { partition: find(key), subscription: None };
-        if let Some(index) = self.partitions.want(key, wanted, host)
+        let host = |key: &SessionKey| LocalReplica { partition: find(key), subscription: None };
+        if let Some(index) = self.partitions.add_or_update(key, wanted, host)
             && self.subscribes
         {
             self.subscribe(index);
@@ -113,13 +113,13 @@ impl FetchSession {
     }
 
     /// The session indexes of the partitions that this fetch must read, without duplicates.
-    pub fn candidates(&mut self) -> Vec<u32> {
-        self.partitions.candidates(self.signal.take())
+    pub fn partitions_to_read(&mut self) -> Vec<u32> {
+        self.partitions.partitions_to_read(self.signal.take_changed())
     }
 
     /// Records the outcome of reading a partition, which decides whether the next fetch rereads it.
-    pub fn record_outcome(&mut self, index: u32, look: ReadOutcome) {
-        self.partitions.record_outcome(index, look);
+    pub fn record_outcome(&mut self, index: u32, outcome: ReadOutcome) {
+        self.partitions.record_outcome(index, outcome);
     }
 
     /// Checks this partition again in the next fetch, even if its offsets do not change.
@@ -155,7 +155,11 @@ impl FetchSession {
 
     /// Looks up the local replica of the session's partition at `index` again, because the
     /// partition may have been created, deleted or reassigned.
-    pub fn rebind(&mut self, index: u32, find: impl FnOnce(&SessionKey) -> Option<Arc<Partition>>) {
+    pub fn refresh_replica(
+        &mut self,
+        index: u32,
+        find: impl FnOnce(&SessionKey) -> Option<Arc<Partition>>,
+    ) {
         let Some(entry) = self.partitions.entry(index) else { return };
         let found = find(&entry.key);
         let same = match (&found, &entry.hosted.partition) {
@@ -165,7 +169,7 @@ impl FetchSession {
         };
         if !same {
             unsubscribe(&entry.hosted);
-            entry.hosted = Hosted { partition: found, subscription: None };
+            entry.hosted = LocalReplica { partition: found, subscription: None };
             if self.subscribes {
                 self.subscribe(index);
             }
@@ -179,7 +183,7 @@ impl Drop for FetchSession {
     }
 }
 
-fn unsubscribe(hosted: &Hosted) {
+fn unsubscribe(hosted: &LocalReplica) {
     if let (Some(partition), Some(key)) = (&hosted.partition, hosted.subscription) {
         partition.unsubscribe(key);
     }
@@ -194,10 +198,10 @@ pub enum Owner {
     Client(Principal, IpAddr, Str),
 }
 
-type Shared = Arc<tokio::sync::Mutex<FetchSession>>;
+type SharedSession = Arc<tokio::sync::Mutex<FetchSession>>;
 
 /// The sessions of all clients and followers, at most `max.incremental.fetch.session.cache.slots`.
-pub struct FetchSessions(Mutex<SessionCache<(Owner, Shared)>>);
+pub struct FetchSessions(Mutex<SessionCache<(Owner, SharedSession)>>);
 
 impl FetchSessions {
     pub fn new(slots_max: usize, seed: i32) -> Self {
@@ -231,7 +235,7 @@ impl FetchSessions {
         }
     }
 
-    pub fn get(&self, id: i32, caller: &Owner, now_ms: i64) -> Option<Shared> {
+    pub fn get(&self, id: i32, caller: &Owner, now_ms: i64) -> Option<SharedSession> {
         self.lock()
             .get(id, now_ms)
             .and_then(|(owner, session)| (owner == *caller).then_some(session))
@@ -243,13 +247,13 @@ impl FetchSessions {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, SessionCache<(Owner, Shared)>> {
+    fn lock(&self) -> MutexGuard<'_, SessionCache<(Owner, SharedSession)>> {
         locks::strict::lock(&self.0)
     }
 }
 
 /// Returns the local replica of a fetch session's partition, or an unknown-topic error.
-pub fn hosted(entry: &Entry) -> Result<&Arc<Partition>, ReplicaError> {
+pub fn local_replica(entry: &Entry) -> Result<&Arc<Partition>, ReplicaError> {
     entry.hosted.partition.as_ref().ok_or(if entry.key.topic_id.is_nil() {
         ReplicaError::UnknownTopicOrPartition
     } else {

@@ -30,11 +30,11 @@ use tokio::time::Instant;
 
 pub use self::manager::{Assignment, Fetchers};
 use self::throttling::is_throttled;
-use super::halted::Halts;
+use super::halted::HaltedFollowers;
 use super::throttles::{ThrottleQueue, Throttles};
 use super::{Partition, ReplicaError, ReplicaKey, compaction_fields};
 use crate::clock::now_ms;
-use crate::control::Images;
+use crate::control::ImagePublisher;
 use crate::peer::{PeerConnection, PeerError, PeerOptions};
 
 /// The Fetch version that followers send. It carries topic ids, the broker epoch and
@@ -58,7 +58,7 @@ const UNKNOWN_OFFSET: i64 = -1;
 pub struct FetcherOptions {
     pub me: BrokerId,
     pub peer: PeerOptions,
-    pub images: Images,
+    pub images: ImagePublisher,
     pub broker_epoch: watch::Receiver<i64>,
     pub wait_max_ms: i32,
     pub min_bytes: i32,
@@ -66,12 +66,12 @@ pub struct FetcherOptions {
     pub response_bytes_max: i32,
 }
 
-enum Change {
+enum AssignmentChange {
     Follow { partition: Arc<Partition>, leader_epoch: i32 },
     Leave { key: ReplicaKey },
 }
 
-struct Following {
+struct FollowedPartition {
     partition: Arc<Partition>,
     leader_epoch: i32,
     /// The number of the first Fetch request whose response is valid for this partition. Responses
@@ -96,12 +96,12 @@ struct Following {
 }
 
 struct Fetcher {
-    halts: Arc<Halts>,
+    halts: Arc<HaltedFollowers>,
     throttles: Arc<Throttles>,
     options: FetcherOptions,
     leader: BrokerId,
-    changes: mpsc::Receiver<Vec<Change>>,
-    following: BTreeMap<ReplicaKey, Following>,
+    changes: mpsc::Receiver<Vec<AssignmentChange>>,
+    following: BTreeMap<ReplicaKey, FollowedPartition>,
     /// Partitions to name in the next request, because they are new or their position has changed.
     stale: BTreeSet<ReplicaKey>,
     /// Partitions to remove from the leader's session with the next request.
@@ -136,7 +136,7 @@ enum ForkCheck {
     Done,
 }
 
-impl Following {
+impl FollowedPartition {
     /// Starts comparing the follower's last batch with the leader's copy, if that is still
     /// required. Returns the offset and leader epoch of the last record, which the next Fetch
     /// requests instead of the log end offset.
@@ -144,7 +144,7 @@ impl Following {
         if self.fork_check == ForkCheck::Done {
             return None;
         }
-        let record = self.partition.record_before_recovery(self.leader_epoch);
+        let record = self.partition.last_record_before_recovery(self.leader_epoch);
         self.fork_check = record.map_or(ForkCheck::Done, |(offset, _)| ForkCheck::Fetching(offset));
         record
     }
@@ -162,7 +162,7 @@ impl Following {
             // Nothing to compare yet: the leader's batch did not fit into the response.
             return Ok(PartitionOutcome::Nothing);
         }
-        let truncated = self.partition.truncate_fork(self.leader_epoch, &fetched)?;
+        let truncated = self.partition.truncate_if_forked(self.leader_epoch, &fetched)?;
         self.fork_check = if truncated { ForkCheck::Due } else { ForkCheck::Done };
         // Remove the partition from the fetch session and add it again, so that the leader resends
         // its high watermark and log start offset. This response was used only to compare batches,
@@ -173,14 +173,18 @@ impl Following {
 
 /// The events that a connected fetcher handles.
 enum Event {
-    Changes(Option<Vec<Change>>),
+    Changes(Option<Vec<AssignmentChange>>),
     Response(Result<FetchResponse, PeerError>),
     RetryDue,
     Flushed(ReplicaKey),
 }
 
 impl Fetcher {
-    fn new(all: &Fetchers, leader: BrokerId, changes: mpsc::Receiver<Vec<Change>>) -> Self {
+    fn new(
+        all: &Fetchers,
+        leader: BrokerId,
+        changes: mpsc::Receiver<Vec<AssignmentChange>>,
+    ) -> Self {
         Self {
             options: all.options.clone(),
             leader,
@@ -215,7 +219,7 @@ impl Fetcher {
             }
             match self.connect().await {
                 Ok(mut connection) => {
-                    self.options.images.connected(self.leader);
+                    self.options.images.on_broker_connected(self.leader);
                     match self.fetch_loop(&mut connection).await {
                         Ok(()) => return,
                         Err(error) => {
@@ -224,7 +228,7 @@ impl Fetcher {
                             if self.has_responded {
                                 pause = RETRY_MIN;
                             }
-                            self.options.images.suspect(self.leader);
+                            self.options.images.suspect_broker(self.leader);
                             tracing::info!("fetching from broker {}: {error}", self.leader);
                         }
                     }
@@ -281,7 +285,7 @@ impl Fetcher {
     async fn fetch_loop(&mut self, connection: &mut PeerConnection) -> Result<(), PeerError> {
         loop {
             while let Some(Some(key)) = self.flushes.next().now_or_never() {
-                self.flushed(key);
+                self.on_flushed(key);
             }
             let idle = self.in_flight.is_empty();
             let has_updates = !self.stale.is_empty() || !self.forgotten.is_empty();
@@ -314,8 +318,8 @@ impl Fetcher {
                         self.apply_changes(changes);
                     }
                 }
-                Event::RetryDue => self.retry_due(),
-                Event::Flushed(key) => self.flushed(key),
+                Event::RetryDue => self.retry_due_partitions(),
+                Event::Flushed(key) => self.on_flushed(key),
                 Event::Response(received) => {
                     let request = self.in_flight.pop_front().unwrap_or_default();
                     self.handle_response(request, received?)?;
@@ -324,19 +328,21 @@ impl Fetcher {
         }
     }
 
-    fn apply_changes(&mut self, changes: Vec<Change>) {
+    fn apply_changes(&mut self, changes: Vec<AssignmentChange>) {
         for change in changes {
             match change {
-                Change::Follow { partition, leader_epoch } => self.follow(partition, leader_epoch),
-                Change::Leave { key } => self.leave(key),
+                AssignmentChange::Follow { partition, leader_epoch } => {
+                    self.add_partition(partition, leader_epoch)
+                }
+                AssignmentChange::Leave { key } => self.remove_partition(key),
             }
         }
     }
 
-    fn follow(&mut self, partition: Arc<Partition>, leader_epoch: i32) {
+    fn add_partition(&mut self, partition: Arc<Partition>, leader_epoch: i32) {
         let key = (partition.topic_id, partition.id.partition);
         let in_session = self.following.get(&key).is_some_and(|it| it.in_session);
-        let following = Following {
+        let following = FollowedPartition {
             partition,
             leader_epoch,
             since_request: self.requests_sent + 1,
@@ -353,7 +359,7 @@ impl Fetcher {
         self.forgotten.remove(&key);
     }
 
-    fn leave(&mut self, key: ReplicaKey) {
+    fn remove_partition(&mut self, key: ReplicaKey) {
         self.stale.remove(&key);
         if let Some(following) = self.following.remove(&key)
             && following.in_session
@@ -362,7 +368,7 @@ impl Fetcher {
         }
     }
 
-    fn flushed(&mut self, key: ReplicaKey) {
+    fn on_flushed(&mut self, key: ReplicaKey) {
         if let Some(following) = self.following.get_mut(&key).filter(|it| it.awaits_flush) {
             following.awaits_flush = false;
             following.since_request = self.requests_sent + 1;
@@ -370,7 +376,7 @@ impl Fetcher {
         }
     }
 
-    fn retry_due(&mut self) {
+    fn retry_due_partitions(&mut self) {
         let now = Instant::now();
         if self.throttled_until.take_if(|until| *until <= now).is_some() {
             self.stale.extend(self.throttled.first());
@@ -570,9 +576,9 @@ enum PartitionOutcome {
 }
 
 fn process_partition_data(
-    following: &mut Following,
+    following: &mut FollowedPartition,
     data: PartitionData,
-    halts: &Halts,
+    halts: &HaltedFollowers,
 ) -> PartitionOutcome {
     let (partition, leader_epoch) = (&following.partition.clone(), following.leader_epoch);
     let outcome = match ErrorCode::from(data.error_code) {
@@ -602,7 +608,7 @@ fn process_partition_data(
         ErrorCode::OffsetOutOfRange if data.log_start_offset >= 0 => {
             let start = data.log_start_offset;
             tracing::warn!("{}: out of range; the leader starts at offset {start}", partition.id);
-            partition.restart_at(leader_epoch, start).map(|()| PartitionOutcome::Advanced)
+            partition.reset_log_at(leader_epoch, start).map(|()| PartitionOutcome::Advanced)
         }
         code => {
             // Log this fetch error only at debug level, because it usually means that one of the
@@ -629,15 +635,18 @@ fn process_partition_data(
     })
 }
 
-fn append(following: &Following, data: PartitionData) -> Result<PartitionOutcome, ReplicaError> {
+fn append(
+    following: &FollowedPartition,
+    data: PartitionData,
+) -> Result<PartitionOutcome, ReplicaError> {
     let (partition, leader_epoch) = (&following.partition, following.leader_epoch);
     let (removal_bound, purged) =
         (data.snapshot_id.end_offset, compaction_fields::purged_offset(&data));
     if removal_bound >= 0 {
-        partition.set_removal_bound(removal_bound);
+        partition.set_tombstone_removal_bound(removal_bound);
     }
     if let Some(purged) = purged
-        && !partition.follow_purge(leader_epoch, purged, data.log_start_offset)?
+        && !partition.check_missed_tombstones(leader_epoch, purged, data.log_start_offset)?
     {
         return Ok(PartitionOutcome::Advanced);
     }

@@ -36,9 +36,9 @@ impl Flusher {
         );
     }
 
-    /// Schedules [`Partition::flush_requested`] on a flush thread, after
+    /// Schedules [`Partition::run_requested_flush`] on a flush thread, after
     /// `janus.log.flush.linger.ms`.
-    pub(super) fn request(self: &Arc<Self>, partition: Arc<Partition>) {
+    pub(super) fn schedule_flush(self: &Arc<Self>, partition: Arc<Partition>) {
         let linger = self.lock().linger;
         if linger.is_zero() {
             return self.enqueue(partition);
@@ -63,7 +63,7 @@ impl Flusher {
 
     async fn drain(&self) {
         while let Some(partition) = self.next() {
-            partition.flush_requested().await;
+            partition.run_requested_flush().await;
         }
     }
 

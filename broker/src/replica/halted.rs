@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use config::setting;
 use metadata::{ClusterImage, ConfigResource};
-use replica_state::Halt;
-use strays::Halted;
+use replica_state::FollowerHalt;
+use strays::HaltedFollower;
 use tokio::sync::Notify;
 
 use super::{Partition, ReplicaError, ReplicaKey, Replicas, dynamic_settings};
-use crate::control::Images;
+use crate::control::ImagePublisher;
 use crate::logs::{LogManager, StrayError};
 
 const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
@@ -36,12 +36,11 @@ pub enum HaltError {
     Replica(#[from] ReplicaError),
 }
 
-/// The followers that stopped fetching to avoid truncating committed records, each with the
-/// [`Halt`] that was last reported for it.
-type Registry = BTreeMap<ReplicaKey, (Arc<Partition>, Option<Halt>)>;
+/// The halted followers, each with the [`FollowerHalt`] that was last reported for it.
+type Registry = BTreeMap<ReplicaKey, (Arc<Partition>, Option<FollowerHalt>)>;
 
 #[derive(Default)]
-pub(super) struct Halts {
+pub(super) struct HaltedFollowers {
     registry: Mutex<Registry>,
     added: Notify,
     /// Held while a follower's diverging records are backed up before a truncation, so that an
@@ -49,7 +48,7 @@ pub(super) struct Halts {
     copying: Mutex<()>,
 }
 
-impl Halts {
+impl HaltedFollowers {
     pub(super) fn add(&self, partition: &Arc<Partition>) {
         self.lock().insert((partition.topic_id, partition.id.partition), (partition.clone(), None));
         self.added.notify_one();
@@ -59,16 +58,15 @@ impl Halts {
         locks::strict::lock(&self.registry)
     }
 
-    /// Returns the followers that are still halted (not fetching, to avoid truncating committed
-    /// records). Removes those that have resumed from the registry.
-    fn current(&self) -> Vec<Arc<Partition>> {
+    /// Also removes the followers that have resumed from the registry.
+    fn still_halted(&self) -> Vec<Arc<Partition>> {
         let mut registry = self.lock();
         registry.retain(|_, (partition, _)| partition.halt().is_some());
         registry.values().map(|(partition, _)| partition.clone()).collect()
     }
 
-    pub(super) fn describe(&self) -> Vec<Halted> {
-        self.current().iter().filter_map(|it| it.describe_halt()).collect()
+    pub(super) fn describe(&self) -> Vec<HaltedFollower> {
+        self.still_halted().iter().filter_map(|it| it.describe_halt()).collect()
     }
 
     fn report(&self, partition: &Partition) -> Result<(), HaltError> {
@@ -77,7 +75,7 @@ impl Halts {
         let key = (partition.topic_id, partition.id.partition);
         let reported = self.lock().get_mut(&key).and_then(|it| it.1.replace(halt));
         if reported != Some(halt) {
-            let Halted { topic, start_offset, end_offset, high_watermark, .. } = halted;
+            let HaltedFollower { topic, start_offset, end_offset, high_watermark, .. } = halted;
             tracing::error!(
                 "{}: stopped replicating: the leader of epoch {} lacks offsets [{start_offset}, \
                  {end_offset}), and this replica's high watermark is {high_watermark}. Run `janus \
@@ -87,33 +85,32 @@ impl Halts {
                 halt.leader_epoch
             );
         }
-        Ok(partition.hold_halted().map_err(StrayError::from)?)
+        Ok(partition.protect_halted_log().map_err(StrayError::from)?)
     }
 
-    /// Resumes a follower that stopped fetching to avoid a truncation: copies the records that its
-    /// leader lacks to a separate, unserved log, and then truncates. Blocks the calling thread.
+    /// Copies the records that the follower's leader lacks to a stray, and then truncates. Blocks
+    /// the calling thread.
     pub(super) fn resume(&self, logs: &LogManager, partition: &Partition) -> Result<(), HaltError> {
         let _copying = locks::strict::lock(&self.copying);
         let halt = partition.halt().ok_or(HaltError::NotHalted)?;
         let planned = partition
-            .with_log(|log, high_watermark| (log.plan_suffix_copy(halt.offset), high_watermark));
+            .with_log(|log, high_watermark| (log.plan_suffix_backup(halt.offset), high_watermark));
         let (copy, high_watermark) = planned.ok_or(HaltError::NotHalted)?;
         let copy = copy.map_err(StrayError::from)?;
         if copy.summary.size_bytes > 0 {
-            logs.strays().keep_suffix(&partition.id, partition.topic_id, &copy, high_watermark)?;
+            logs.strays().save_suffix(&partition.id, partition.topic_id, &copy, high_watermark)?;
         }
         partition.truncate_halted(halt)?.then_some(()).ok_or(HaltError::NotHalted)
     }
 }
 
-/// Periodically reports or resumes the followers that stopped fetching to avoid truncating
-/// committed records. Runs until the task is dropped.
-pub async fn watch_halted(replicas: Arc<Replicas>, images: Images) {
+/// Periodically reports or resumes the halted followers, until the task is dropped.
+pub async fn watch_halted(replicas: Arc<Replicas>, images: ImagePublisher) {
     let (health, mut backoff) = (replicas.logs().directories().health(), CHECK_INTERVAL);
     loop {
-        let is_idle = replicas.halts().lock().is_empty();
+        let is_idle = replicas.halted_followers().lock().is_empty();
         tokio::select! {
-            () = replicas.halts().added.notified() => {}
+            () = replicas.halted_followers().added.notified() => {}
             () = tokio::time::sleep(CHECK_INTERVAL), if !is_idle => {}
         }
         let (replicas, image) = (replicas.clone(), images.load());
@@ -126,21 +123,20 @@ pub async fn watch_halted(replicas: Arc<Replicas>, images: Images) {
         let mut status = health.subscribe();
         tokio::select! {
             () = tokio::time::sleep(backoff) => {}
-            _ = status.changed(), if !health.full().is_empty() => {}
+            _ = status.changed(), if !health.full_directories().is_empty() => {}
         }
         backoff = (backoff * 2).min(RETRY_BACKOFF_MAX);
     }
 }
 
-/// Checks each follower that stopped fetching to avoid truncating committed records. Resumes it if
-/// the truncation is allowed, for example after an unclean election, and otherwise reports it.
-/// Returns false if any follower could not be handled.
+/// Resumes each halted follower if the truncation is allowed, for example after an unclean
+/// election, and otherwise reports it. Returns false if any follower could not be handled.
 fn check_halted(replicas: &Replicas, image: &ClusterImage) -> bool {
-    let (halts, options) = (replicas.halts(), replicas.options());
+    let (halts, options) = (replicas.halted_followers(), replicas.options());
     let by_default =
         dynamic_settings(&options.settings, image, options.me).get(setting!(UNCLEAN_ELECTION));
     let mut succeeded = true;
-    for partition in halts.current() {
+    for partition in halts.still_halted() {
         let configs = image.configs.get(&ConfigResource::Topic(partition.id.topic.clone()));
         let configured = configs.and_then(|it| it.get(UNCLEAN_ELECTION));
         let is_configured =

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuar
 
 use metadata::TopicPartition;
 use mutants::RecoveryPath;
-use strays::Offline;
+use strays::OfflineReplicaInfo;
 
 use super::{Partition, ReplicaError, ReplicaKey};
 use crate::logs::OpenError;
@@ -20,7 +20,7 @@ pub(super) struct OfflineReplica {
 }
 
 #[derive(Default)]
-struct Open {
+struct OpenReplicas {
     by_key: HashMap<ReplicaKey, Arc<Partition>>,
     /// A lazily built list of all open replicas, for the tasks that scan them every few seconds.
     all: Option<Arc<[Arc<Partition>]>>,
@@ -30,17 +30,17 @@ struct Open {
 type OfflineReplicas = BTreeMap<ReplicaKey, (OfflineReplica, String)>;
 
 #[derive(Default)]
-pub(super) struct Hosted {
-    open: RwLock<Open>,
+pub(super) struct HostedReplicas {
+    open: RwLock<OpenReplicas>,
     offline: Mutex<OfflineReplicas>,
 }
 
-impl Hosted {
-    fn read(&self) -> RwLockReadGuard<'_, Open> {
+impl HostedReplicas {
+    fn read(&self) -> RwLockReadGuard<'_, OpenReplicas> {
         locks::strict::read(&self.open)
     }
 
-    fn write(&self) -> RwLockWriteGuard<'_, Open> {
+    fn write(&self) -> RwLockWriteGuard<'_, OpenReplicas> {
         locks::strict::write(&self.open)
     }
 
@@ -72,7 +72,7 @@ impl Hosted {
         if let Some(all) = &self.read().all {
             return all.clone();
         }
-        let Open { by_key, all } = &mut *self.write();
+        let OpenReplicas { by_key, all } = &mut *self.write();
         all.get_or_insert_with(|| by_key.values().cloned().collect()).clone()
     }
 
@@ -124,8 +124,8 @@ impl Hosted {
         self.lock_offline().values().any(|(replica, _)| !replica.is_deferred)
     }
 
-    pub(super) fn describe_offline(&self) -> Vec<Offline> {
-        let describe = |(replica, cause): &(OfflineReplica, String)| Offline {
+    pub(super) fn describe_offline(&self) -> Vec<OfflineReplicaInfo> {
+        let describe = |(replica, cause): &(OfflineReplica, String)| OfflineReplicaInfo {
             topic: replica.id.topic.to_string(),
             partition: replica.key.1,
             topic_id: replica.key.0,

@@ -32,7 +32,7 @@ pub fn inventory(replicas: &Replicas, image: &ClusterImage) -> io::Result<Invent
 /// the longer retention to their entries in `logs`. `superseded` is the metadata from before the
 /// recovery. Only partitions that still await their first leader election after the recovery are
 /// checked.
-pub fn compare_retention(
+pub fn add_superseded_retention(
     replicas: &Replicas,
     image: &ClusterImage,
     superseded: &ClusterImage,

@@ -14,13 +14,13 @@ use metadata::control::AlterPartition;
 use metadata::features::DATA_SAFETY;
 use metadata::{BrokerId, Command, ControlError, ControllerEpoch};
 use mutants::Mutant;
-use replica_state::{IsrProposal, Peers, Proposed};
+use replica_state::{IsrProposal, IsrProposalOutcome, PeerLiveness};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::{Contacts, Partition, ReplicaKey, Replicas};
+use super::{FollowerFetchTimes, Partition, ReplicaKey, Replicas};
 use crate::clock::monotonic_ms;
-use crate::control::{COMMANDS_PER_CALL, Controller, Images, Lease, Requester};
+use crate::control::{COMMANDS_PER_CALL, Controller, ImagePublisher, Lease, Requester};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -38,12 +38,12 @@ pub struct IsrOptions {
     pub fetch_wait_max_ms: i64,
 }
 
-pub struct IsrChanges {
+pub struct IsrManager {
     pub options: IsrOptions,
     pub replicas: Arc<Replicas>,
-    pub images: Images,
+    pub images: ImagePublisher,
     pub controller: Controller,
-    pub contacts: Arc<Contacts>,
+    pub contacts: Arc<FollowerFetchTimes>,
     pub lease: Arc<Lease>,
     pub broker_epoch: watch::Receiver<i64>,
     pub wanted: mpsc::Receiver<Arc<Partition>>,
@@ -53,7 +53,7 @@ type Partitions = BTreeMap<ReplicaKey, Arc<Partition>>;
 
 /// The pending ISR proposals, and the follower activity that the ISR task tracks between checks.
 #[derive(Default)]
-struct Changes {
+struct IsrCheckState {
     /// The ISR proposals that await the controller's response. No other change is proposed for
     /// these partitions meanwhile, because the controller may have committed the pending one.
     open: BTreeMap<ReplicaKey, (Arc<Partition>, IsrProposal)>,
@@ -72,10 +72,10 @@ struct Changes {
     fetched_ms: BTreeMap<BrokerId, i64>,
 }
 
-impl IsrChanges {
+impl IsrManager {
     /// Proposes ISR changes to the controller until the broker stops.
     pub async fn run(mut self) {
-        let mut changes = Changes::default();
+        let mut changes = IsrCheckState::default();
         let mut images = self.images.changes();
         let period = Duration::from_millis((self.options.lag_max_ms / 2).clamp(100, 5_000) as u64);
         let mut scan = interval(period);
@@ -97,7 +97,7 @@ impl IsrChanges {
                 _ = scan.tick() => self.check_all(&mut changes),
                 () = self.replicas.isr_queue_overflowed() => self.check_all(&mut changes),
                 _ = silence.tick() => {
-                    let fell_silent = self.any_broker_fell_silent(&mut changes);
+                    let fell_silent = self.any_broker_stopped_fetching(&mut changes);
                     if self.any_broker_resumed_fetching(&mut changes) {
                         self.check_partitions(&self.replicas.all(), &mut changes);
                     } else if fell_silent {
@@ -120,7 +120,7 @@ impl IsrChanges {
     }
 
     /// Checks every partition for due ISR changes, skipping idle partitions.
-    fn check_all(&self, changes: &mut Changes) {
+    fn check_all(&self, changes: &mut IsrCheckState) {
         changes.waiting.clear();
         let all = self.replicas.all();
         // If a broker has stopped fetching, check idle partitions too. This leader may be isolated
@@ -133,48 +133,50 @@ impl IsrChanges {
         }
     }
 
-    fn check_partition(&self, partition: &Arc<Partition>, changes: &mut Changes) {
+    fn check_partition(&self, partition: &Arc<Partition>, changes: &mut IsrCheckState) {
         self.check_partitions(slice::from_ref(partition), changes);
     }
 
     /// Collects the ISR changes that are due for `partitions`.
-    fn check_partitions(&self, partitions: &[Arc<Partition>], changes: &mut Changes) {
+    fn check_partitions(&self, partitions: &[Arc<Partition>], changes: &mut IsrCheckState) {
         let image = self.images.load();
         let now_ms = monotonic_ms();
         let controller_since_ms = changes.controller_since_ms;
-        let peers = Peers {
+        let peers = PeerLiveness {
             now_ms,
             lag_max_ms: self.options.lag_max_ms,
-            silence_max_ms: self.silence_max_ms(now_ms),
+            silence_max_ms: self.fetch_gap_max_ms(now_ms),
             session_ms: self.lease.session_ms().unwrap_or_default(),
             stores_proofs: image.level() >= DATA_SAFETY,
             is_active: &|id, epoch| {
                 let broker = image.brokers.get(&id);
                 image.is_active(id) && broker.is_some_and(|it| epoch < 0 || it.epoch == epoch)
             },
-            silent_since_ms: &|id| self.silent_since_ms(id, controller_since_ms),
+            silent_since_ms: &|id| self.no_fetch_since_ms(id, controller_since_ms),
         };
         for partition in partitions {
             let key = (partition.topic_id, partition.id.partition);
             match partition.propose_isr(&peers) {
-                Proposed::Nothing => {}
-                Proposed::Waits => drop(changes.waiting.insert(key, partition.clone())),
-                Proposed::Change(proposal) => {
+                IsrProposalOutcome::Nothing => {}
+                IsrProposalOutcome::Waits => drop(changes.waiting.insert(key, partition.clone())),
+                IsrProposalOutcome::Change(proposal) => {
                     drop(changes.open.insert(key, (partition.clone(), proposal)));
                 }
             }
         }
     }
 
-    fn silent_since_ms(&self, broker: BrokerId, controller_since_ms: i64) -> i64 {
-        self.contacts.last_ms(broker).map_or(controller_since_ms, |it| it.max(controller_since_ms))
+    fn no_fetch_since_ms(&self, broker: BrokerId, controller_since_ms: i64) -> i64 {
+        self.contacts
+            .last_fetch_ms(broker)
+            .map_or(controller_since_ms, |it| it.max(controller_since_ms))
     }
 
     /// The time without fetches after which a dead follower would have been fenced. A follower that
     /// is still unfenced by then is alive but cannot reach this broker. Assumes that all brokers
     /// have the same session timeout. Unlimited while this broker's own lease with the controller
     /// is invalid, because its view of other brokers may then be stale.
-    fn silence_max_ms(&self, now_ms: i64) -> i64 {
+    fn fetch_gap_max_ms(&self, now_ms: i64) -> i64 {
         match self.lease.session_ms() {
             _ if mutants::active(Mutant::LeadWithoutFollowers) => i64::MAX,
             Some(session_ms) if self.lease.is_valid(now_ms) => {
@@ -187,17 +189,17 @@ impl IsrChanges {
     /// Whether an unfenced broker has stopped fetching from this broker since the last call.
     /// Brokers that follow no partition here also count, which is harmless because each partition's
     /// ISR check considers only its own replicas.
-    fn any_broker_fell_silent(&self, changes: &mut Changes) -> bool {
+    fn any_broker_stopped_fetching(&self, changes: &mut IsrCheckState) -> bool {
         let now_ms = monotonic_ms();
         let epoch = self.images.published().epoch;
         if changes.controller_epoch != epoch {
             (changes.controller_epoch, changes.controller_since_ms) = (epoch, now_ms);
         }
         let controller_since_ms = changes.controller_since_ms;
-        let silence_max_ms = self.silence_max_ms(now_ms);
+        let silence_max_ms = self.fetch_gap_max_ms(now_ms);
         let image = self.images.load();
         let is_silent = |id: &BrokerId| {
-            let since_ms = self.silent_since_ms(*id, controller_since_ms);
+            let since_ms = self.no_fetch_since_ms(*id, controller_since_ms);
             image.is_active(*id) && *id != self.options.me && now_ms - since_ms > silence_max_ms
         };
         let silent: BTreeSet<BrokerId> = image.brokers.keys().copied().filter(is_silent).collect();
@@ -209,18 +211,19 @@ impl IsrChanges {
     /// Whether a broker that had stopped fetching has resumed since the last call. The caller must
     /// then check idle partitions for ISR expansion, because incremental fetches omit them and so
     /// trigger no check.
-    fn any_broker_resumed_fetching(&self, changes: &mut Changes) -> bool {
+    fn any_broker_resumed_fetching(&self, changes: &mut IsrCheckState) -> bool {
         let Some(session_ms) = self.lease.session_ms() else { return false };
         let gap_max_ms = session_ms + self.options.fetch_wait_max_ms;
         let image = self.images.load();
-        let latest = image.brokers.keys().filter_map(|id| Some((*id, self.contacts.last_ms(*id)?)));
+        let latest =
+            image.brokers.keys().filter_map(|id| Some((*id, self.contacts.last_fetch_ms(*id)?)));
         let before = std::mem::replace(&mut changes.fetched_ms, latest.collect());
         before.iter().any(|(id, before_ms)| {
             changes.fetched_ms.get(id).is_some_and(|last_ms| last_ms - before_ms > gap_max_ms)
         })
     }
 
-    async fn submit(&self, changes: &mut Changes) {
+    async fn submit(&self, changes: &mut IsrCheckState) {
         let broker_epoch = *self.broker_epoch.borrow();
         let due = || changes.open.iter().take(COMMANDS_PER_CALL);
         let keys: Vec<ReplicaKey> = due().map(|(key, _)| *key).collect();

@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use config::{DynamicSettings, setting};
-use partition_log::relocation::Pass;
+use partition_log::relocation::CopyPass;
 
-use super::hosted::Hosted;
+use super::hosted::HostedReplicas;
 use super::states::LocalStates;
 use super::{Partition, ReplicaKey};
 use crate::blocking;
@@ -41,7 +41,7 @@ struct Queue {
 
 pub struct DirectoryMoves {
     logs: Arc<LogManager>,
-    hosted: Arc<Hosted>,
+    hosted: Arc<HostedReplicas>,
     states: Arc<LocalStates>,
     queue: Mutex<Queue>,
     bytes_per_second: AtomicU64,
@@ -50,7 +50,7 @@ pub struct DirectoryMoves {
 impl DirectoryMoves {
     pub(super) fn new(
         logs: Arc<LogManager>,
-        hosted: Arc<Hosted>,
+        hosted: Arc<HostedReplicas>,
         states: Arc<LocalStates>,
     ) -> Self {
         Self { logs, hosted, states, queue: Mutex::default(), bytes_per_second: AtomicU64::new(0) }
@@ -126,7 +126,7 @@ impl DirectoryMoves {
             }
             // Recheck whether the replica is read-only, because the move may have taken it out of a
             // full log directory.
-            self.states.changed(job.key);
+            self.states.mark_changed(job.key);
             self.queue().moves.retain(|_, it| !Arc::ptr_eq(it, &job));
         }
     }
@@ -143,11 +143,11 @@ impl DirectoryMoves {
     }
 
     fn begin(&self, job: &Move) -> Result<Relocation, MoveError> {
-        self.check_wanted(job)?;
+        self.check_can_continue(job)?;
         self.logs.begin_move(job.key, &job.partition.id, job.to, &|key| self.hosted.size_bytes(key))
     }
 
-    fn check_wanted(&self, job: &Move) -> Result<(), MoveError> {
+    fn check_can_continue(&self, job: &Move) -> Result<(), MoveError> {
         if job.is_cancelled.load(Relaxed) || job.partition.read_log(|_, _| ()).is_none() {
             return Err(MoveError::Cancelled);
         }
@@ -161,14 +161,14 @@ impl DirectoryMoves {
     ) -> Result<(), MoveError> {
         let mut last_block = Instant::now();
         for _ in 0..PASSES_MAX {
-            let pass = job.partition.read_log(|log, _| log.plan_pass());
+            let pass = job.partition.read_log(|log, _| log.plan_copy_pass());
             let pass = pass.ok_or(MoveError::Cancelled)?;
-            blocking::step().await;
+            blocking::yield_between_steps().await;
             let copied_bytes = self.copy(job, relocation, &pass, &mut last_block)?;
-            blocking::step().await;
+            blocking::yield_between_steps().await;
             if copied_bytes <= LAST_PASS_BYTES {
                 let _syncing = job.partition.syncing.lock().await;
-                self.check_wanted(job)?;
+                self.check_can_continue(job)?;
                 return relocation.switch(|switch| job.partition.relocate(switch));
             }
             // Sync the source log now, so that the final copy pass, which holds the partition's
@@ -184,25 +184,25 @@ impl DirectoryMoves {
         &self,
         job: &Move,
         relocation: &mut Relocation,
-        pass: &Pass,
+        pass: &CopyPass,
         last_block: &mut Instant,
     ) -> Result<u64, MoveError> {
         let mut interrupted = Ok(());
         let copied_bytes = relocation.catch_up(pass, &mut |bytes| {
             job.copied_bytes.fetch_add(bytes, Relaxed);
-            interrupted = self.pace(job, bytes, *last_block);
+            interrupted = self.throttle_copy(job, bytes, *last_block);
             *last_block = Instant::now();
             if interrupted.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
-        interrupted.and_then(|()| self.check_wanted(job))?;
+        interrupted.and_then(|()| self.check_can_continue(job))?;
         Ok(copied_bytes)
     }
 
     /// Throttles a move between log directories. Sleeps long enough that the `bytes` copied since
     /// `last_block` stay within the rate limit.
-    fn pace(&self, job: &Move, bytes: u64, last_block: Instant) -> Result<(), MoveError> {
+    fn throttle_copy(&self, job: &Move, bytes: u64, last_block: Instant) -> Result<(), MoveError> {
         loop {
-            self.check_wanted(job)?;
+            self.check_can_continue(job)?;
             let rate = self.bytes_per_second.load(Relaxed).max(1);
             let due = Duration::from_secs_f64(bytes as f64 / rate as f64);
             let remaining = due.saturating_sub(last_block.elapsed());

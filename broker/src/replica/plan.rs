@@ -10,7 +10,7 @@ use super::ReplicaKey;
 use super::hosted::OfflineReplica;
 
 /// The replicas of this broker before the update.
-pub(super) struct Local<'a> {
+pub(super) struct LocalReplicas<'a> {
     pub(super) me: BrokerId,
     /// Whether this is the first metadata update since the broker started.
     pub(super) is_startup: bool,
@@ -24,11 +24,11 @@ pub(super) struct Local<'a> {
 }
 
 /// The key of a replica assigned to this broker, and its partition's state in the new metadata.
-pub(super) type Assigned<'a> = (ReplicaKey, &'a metadata::Partition);
+pub(super) type AssignedReplica<'a> = (ReplicaKey, &'a metadata::Partition);
 
 /// The topics whose configuration may have changed.
 #[derive(Debug)]
-pub(super) enum Topics {
+pub(super) enum ReconfiguredTopics {
     All,
     Named(BTreeSet<Arc<str>>),
 }
@@ -43,12 +43,12 @@ pub(super) enum Step<'a> {
     /// Closes replicas and disposes of their logs. This step runs before `Open`, because a new log
     /// may need an old log's directory name, or may take over its records under a new topic name.
     Remove(Vec<ReplicaKey>),
-    Open(Vec<Assigned<'a>>),
+    Open(Vec<AssignedReplica<'a>>),
     /// Applies topic configurations, but does not lower `min.insync.replicas` yet. It runs before
     /// leader and ISR changes, so that a shrunken ISR is checked against a raised minimum.
-    ConfigureTopics(Topics),
+    ConfigureTopics(ReconfiguredTopics),
     /// Makes each replica a leader or follower, except those whose log did not open.
-    ApplyRoles(Vec<Assigned<'a>>),
+    ApplyRoles(Vec<AssignedReplica<'a>>),
     /// Applies a lowered `min.insync.replicas`. This step runs after the role changes, so that a
     /// broker that loses leadership in the same update never commits records under the lower
     /// minimum.
@@ -100,11 +100,11 @@ impl Changes {
 /// Plans the steps that bring the replicas in line with `image`. It considers only what `records`
 /// changed, and the offline replicas, whose logs may open without a metadata change.
 pub(super) fn plan<'a>(
-    local: Local<'_>,
+    local: LocalReplicas<'_>,
     image: &'a ClusterImage,
     records: &[Record],
 ) -> Vec<Step<'a>> {
-    let Local { me, is_startup, offline, is_open, open_of_topic, has_copy_size } = local;
+    let LocalReplicas { me, is_startup, offline, is_open, open_of_topic, has_copy_size } = local;
     let is_assigned = |(topic_id, partition): ReplicaKey, name: &Arc<str>| {
         image.topics.get(name).is_some_and(|topic| topic.id == topic_id)
             && image.partition(name, partition).is_some_and(|it| it.replicas.contains(&me))
@@ -126,7 +126,7 @@ pub(super) fn plan<'a>(
     partitions.sort_unstable();
     partitions.dedup();
     let (mut roles, mut wanted, mut moved_away) = (Vec::new(), Vec::new(), Vec::new());
-    for (key, state) in visible(image, &partitions) {
+    for (key, state) in look_up_partitions(image, &partitions) {
         // Treat a replica that is removed in this update as not open, so that it is opened again.
         // That happens when a recovery of lost metadata gives an existing topic id a new name.
         match (state.replicas.contains(&me), is_open(key) && !deleted.contains(&key)) {
@@ -139,8 +139,9 @@ pub(super) fn plan<'a>(
     moved_away.sort_unstable();
     roles.extend_from_slice(&wanted);
     let topics = match is_broker_reconfigured {
-        true => Some(Topics::All),
-        false => (!reconfigured_topics.is_empty()).then_some(Topics::Named(reconfigured_topics)),
+        true => Some(ReconfiguredTopics::All),
+        false => (!reconfigured_topics.is_empty())
+            .then_some(ReconfiguredTopics::Named(reconfigured_topics)),
     };
     let (has_configs, has_roles) = (topics.is_some(), !roles.is_empty());
     let steps = [
@@ -161,7 +162,10 @@ pub(super) fn plan<'a>(
 
 /// Looks up the metadata of `ids`, which are sorted by topic. Skips a partition if it or its topic
 /// is missing from `image`.
-fn visible<'a>(image: &'a ClusterImage, ids: &[TopicPartition]) -> Vec<Assigned<'a>> {
+fn look_up_partitions<'a>(
+    image: &'a ClusterImage,
+    ids: &[TopicPartition],
+) -> Vec<AssignedReplica<'a>> {
     let mut topic: Option<&Arc<Topic>> = None;
     let mut found = Vec::with_capacity(ids.len());
     for id in ids {
@@ -181,9 +185,9 @@ mod tests {
     use super::*;
 
     /// The name, the id and the replicas of a topic with one partition.
-    type Row = (&'static str, u128, &'static [BrokerId]);
+    type TopicSpec = (&'static str, u128, &'static [BrokerId]);
 
-    fn image(topics: &[Row]) -> ClusterImage {
+    fn image(topics: &[TopicSpec]) -> ClusterImage {
         let mut image = ClusterImage::default();
         for &(name, id, replicas) in topics {
             image.apply(&Record::from(partition(name, 0, replicas)));
@@ -211,7 +215,7 @@ mod tests {
                 id: TopicPartition::new(name, 0),
                 is_deferred,
             });
-            let local = Local {
+            let local = LocalReplicas {
                 me: 1,
                 is_startup: self.is_startup,
                 offline: offline.collect(),
@@ -265,7 +269,7 @@ mod tests {
     #[test]
     fn a_log_is_removed_before_its_name_or_its_topic_id_is_used_again() {
         let broker = Broker { open: vec![("a", 7)], ..Broker::default() };
-        let cases: [(Row, &str, u128); 3] = [
+        let cases: [(TopicSpec, &str, u128); 3] = [
             (("a", 8, &[1]), "Remove[7], Open[8], ", 8),
             (("b", 7, &[1]), "Remove[7], Open[7], ", 7),
             // After a reconnect, the controller may remove a topic and add it again unchanged. The
@@ -287,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn offline_replicas_are_retried_unless_they_are_gone_or_await_a_size() {
+    fn offline_replicas_are_retried_unless_unassigned_or_awaiting_the_leader_size() {
         let offline = vec![("a", 5, false), ("b", 6, false), ("c", 7, true), ("d", 8, true)];
         let broker = Broker { offline, sized: vec![8], ..Broker::default() };
         let after = image(&[("a", 9, &[1]), ("b", 6, &[1]), ("c", 7, &[1]), ("d", 8, &[1])]);

@@ -13,15 +13,15 @@ use std::time::Duration;
 
 use metadata::{BrokerId, ClusterImage};
 use mutants::Mutant;
-use partition_log::{CompactionOffsets, CorruptRange, Log, RangeCopy, ReadError, RepairError};
+use partition_log::{CompactionOffsets, CorruptRange, FetchedRange, Log, ReadError, RepairError};
 use tokio::time::Instant;
 
-pub use self::sources::{ANY_REPLICA, read_copy};
+pub use self::sources::{ANY_REPLICA, read_intact_batches};
 use self::sources::{SourceError, Sources};
 use super::{Partition, ReplicaKey, Replicas};
 use crate::blocking;
 use crate::clock::now_ms;
-use crate::control::Images;
+use crate::control::ImagePublisher;
 use crate::metrics::Metrics;
 use crate::peer::PeerOptions;
 
@@ -34,14 +34,14 @@ const SLOW_RETRY_PAUSE: Duration = Duration::from_secs(30);
 
 pub struct Repairer {
     pub replicas: Arc<Replicas>,
-    pub images: Images,
+    pub images: ImagePublisher,
     pub peer: PeerOptions,
     pub metrics: Arc<Metrics>,
 }
 
 /// The retry state of a replica whose corrupt log is being repaired.
 #[derive(Clone)]
-struct Attempts {
+struct RetryState {
     rounds: u32,
     due: Instant,
     /// The last repair error that was logged for this replica.
@@ -62,17 +62,17 @@ impl Repairer {
             return;
         }
         let this = Arc::new(self);
-        let mut attempts: BTreeMap<ReplicaKey, Attempts> = BTreeMap::new();
+        let mut attempts: BTreeMap<ReplicaKey, RetryState> = BTreeMap::new();
         loop {
             let due = attempts.values().map(|it| it.due).min();
             let partitions: Vec<Arc<Partition>> = tokio::select! {
                 () = this.replicas.disks().corruption_found().notified() => this.replicas.all().to_vec(),
                 () = tokio::time::sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
-                    attempts.keys().filter_map(|key| this.replicas.hosted(*key)).collect()
+                    attempts.keys().filter_map(|key| this.replicas.get(*key)).collect()
                 }
             };
             let (this, before) = (this.clone(), std::mem::take(&mut attempts));
-            match blocking::run_job(async move { this.round(partitions, before).await }).await {
+            match blocking::run_job(async move { this.run_round(partitions, before).await }).await {
                 Ok(after) => attempts = after,
                 Err(error) => tracing::error!("a repair failed: {error}"),
             }
@@ -80,18 +80,18 @@ impl Repairer {
     }
 
     /// Tries to repair each corrupt replica whose backoff has elapsed. Returns those still corrupt.
-    async fn round(
+    async fn run_round(
         &self,
         mut partitions: Vec<Arc<Partition>>,
-        mut before: BTreeMap<ReplicaKey, Attempts>,
-    ) -> BTreeMap<ReplicaKey, Attempts> {
+        mut before: BTreeMap<ReplicaKey, RetryState>,
+    ) -> BTreeMap<ReplicaKey, RetryState> {
         let mut sources =
             Sources { peer: &self.peer, replicas: &self.replicas, connections: BTreeMap::new() };
         let mut after = BTreeMap::new();
         partitions.retain(|it| it.needs_repair());
         for partition in partitions {
             let key = (partition.topic_id, partition.id.partition);
-            let first = Attempts { rounds: 0, due: Instant::now(), reported: String::new() };
+            let first = RetryState { rounds: 0, due: Instant::now(), reported: String::new() };
             let mut attempts = before.remove(&key).unwrap_or(first);
             if attempts.due <= Instant::now() {
                 let has_repaired = self.repair(&partition, &mut sources, &mut attempts).await;
@@ -116,10 +116,10 @@ impl Repairer {
         &self,
         partition: &Arc<Partition>,
         sources: &mut Sources<'_>,
-        attempts: &mut Attempts,
+        attempts: &mut RetryState,
     ) -> bool {
-        for segment in partition.suspects() {
-            self.search(partition, segment);
+        for segment in partition.segments_to_scan() {
+            self.scan_segment(partition, segment);
         }
         let (mut has_repaired, mut report) = (false, None);
         for range in partition.corrupt_ranges() {
@@ -127,7 +127,7 @@ impl Repairer {
                 Ok(repaired) => has_repaired |= repaired,
                 Err(Failure { reasons, is_final }) => {
                     if partition.repair_failed(&range, is_final) {
-                        self.replicas.isr_may_change(partition);
+                        self.replicas.request_isr_check(partition);
                     }
                     report.get_or_insert_with(|| format!("{range} ({})", reasons.join("; ")));
                 }
@@ -145,18 +145,18 @@ impl Repairer {
         has_repaired
     }
 
-    fn search(&self, partition: &Arc<Partition>, segment: i64) {
-        partition.clear_suspicion(segment);
-        let searched = partition.plan_check(segment, Log::log_end_offset).and_then(|check| {
+    fn scan_segment(&self, partition: &Arc<Partition>, segment: i64) {
+        partition.unschedule_scan(segment);
+        let searched = partition.plan_scan(segment, Log::log_end_offset).and_then(|check| {
             let Some(mut check) = check else { return Ok(0) };
             check.advance(usize::MAX)?;
-            Ok(partition.checked(check))
+            Ok(partition.record_scan(check))
         });
         match searched {
             Ok(found) => self.metrics.corrupt_ranges_found.add(found as u64),
             Err(error) => {
-                partition.unreadable(segment, &ReadError::Storage(error));
-                self.replicas.isr_may_change(partition);
+                partition.handle_read_error(segment, &ReadError::Storage(error));
+                self.replicas.request_isr_check(partition);
             }
         }
     }
@@ -170,13 +170,13 @@ impl Repairer {
         sources: &mut Sources<'_>,
     ) -> Result<bool, Failure> {
         let (image, key) = (self.images.load(), (partition.topic_id, partition.id.partition));
-        let needed = |log: &Log, _| log.has_range(range).then(|| log.needed_offsets(range));
+        let needed = |log: &Log, _| log.still_has_range(range).then(|| log.needed_offsets(range));
         let Some(needed) = partition.read_log(needed).flatten() else { return Ok(false) };
         let mut failure = Failure { reasons: Vec::new(), is_final: true };
         // Holds batches that cover only part of the corrupt range. They are used as a last resort,
         // because each partial repair costs a segment rewrite.
         let mut partial = None;
-        for broker in candidates(&image, partition, self.peer.me) {
+        for broker in source_brokers(&image, partition, self.peer.me) {
             match sources.read(&image, broker, key, needed.clone()).await {
                 Ok((copy, true)) => {
                     if let Some(repaired) =
@@ -188,8 +188,12 @@ impl Repairer {
                 Ok((copy, false)) => partial = partial.or(Some((broker, copy))),
                 Err(error) => {
                     failure.add(broker, &error, error.is_final());
-                    let recognize = |copy: &RangeCopy| {
-                        Some((broker, partition.read_log(|log, _| log.recognize(range, copy))??))
+                    let recognize = |copy: &FetchedRange| {
+                        Some((
+                            broker,
+                            partition
+                                .read_log(|log, _| log.find_matching_batches(range, copy))??,
+                        ))
                     };
                     if let SourceError::UnknownCompaction(copy) = &error {
                         partial = partial.or_else(|| recognize(copy));
@@ -219,20 +223,20 @@ impl Repairer {
         partition: &Partition,
         range: &CorruptRange,
         broker: BrokerId,
-        copy: &RangeCopy,
+        copy: &FetchedRange,
         failure: &mut Failure,
     ) -> Option<bool> {
         let is_deleted = |log: &Log, _| range.offsets.end <= log.log_start_offset();
         let is_deleted = partition.read_log(is_deleted) == Some(true);
-        match replace(partition, range, copy).await {
+        match replace_range(partition, range, copy).await {
             Ok(()) if is_deleted => {
                 tracing::warn!("{}: dropped {range}, whose records were deleted", partition.id);
-                partition.repaired(range);
+                partition.on_repaired(range);
                 Some(true)
             }
             Ok(()) => {
                 tracing::warn!("{}: repaired {range} from broker {broker}", partition.id);
-                partition.repaired(range);
+                partition.on_repaired(range);
                 self.metrics.corrupt_ranges_repaired.increment();
                 Some(true)
             }
@@ -263,25 +267,25 @@ impl Failure {
 }
 
 /// The brokers to ask for intact batches, with unfenced and in-sync brokers first. This broker
-/// itself is listed last, because one of its unserved logs (strays) may have the batches.
-fn candidates(image: &ClusterImage, partition: &Partition, me: BrokerId) -> Vec<BrokerId> {
+/// itself is listed last, because one of its strays may have the batches.
+fn source_brokers(image: &ClusterImage, partition: &Partition, me: BrokerId) -> Vec<BrokerId> {
     let Some(state) = image.partitions.get(&partition.id) else { return vec![me] };
     let mut replicas = state.replicas.to_vec();
     replicas.sort_by_key(|id| (*id == me, !image.is_active(*id), !state.isr.contains(id)));
     replicas
 }
 
-async fn replace(
+async fn replace_range(
     partition: &Partition,
     range: &CorruptRange,
-    copy: &RangeCopy,
+    copy: &FetchedRange,
 ) -> Result<(), RepairError> {
     let _rewriting = partition.rewriting.try_lock().map_err(|_| RepairError::Busy)?;
     let begun = partition.with_log(|log, _| log.begin_repair(range, copy, now_ms()));
     let repair = begun.ok_or(RepairError::Superseded)??;
-    blocking::step().await;
+    blocking::yield_between_steps().await;
     if let Some(segment) = repair.execute()? {
-        blocking::step().await;
+        blocking::yield_between_steps().await;
         partition.replace_segments(segment)?;
     }
     Ok(())

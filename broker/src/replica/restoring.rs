@@ -1,6 +1,5 @@
-//! Operator commands that list, delete, adopt and restore strays (logs that are kept but not
-//! served), and that resume halted followers (stopped to avoid truncating committed records). All
-//! functions here block.
+//! Operator commands that list, delete, adopt and restore strays, and that resume halted followers
+//! (stopped to avoid truncating committed records). All functions here block.
 
 use std::sync::Arc;
 
@@ -9,7 +8,7 @@ use strays::{Report, StrayId};
 
 use super::halted::HaltError;
 use super::{ReplicaError, ReplicaKey, Replicas};
-use crate::logs::{Replacement, StrayError};
+use crate::logs::{RestoreRequest, StrayError};
 
 #[derive(Debug, thiserror::Error)]
 pub enum StrayCommandError {
@@ -31,7 +30,7 @@ impl StrayCommands<'_> {
     pub fn report(&self) -> Report {
         let (strays, halted, offline) = (self.0.strays(), self.0.halted(), self.0.offline());
         let directories = self.0.logs().directories();
-        let full = directories.health().full().into_iter();
+        let full = directories.health().full_directories().into_iter();
         let full_directories = full.map(|at| directories[at].path.display().to_string()).collect();
         let replicas = self.0.all();
         let corrupt = replicas.iter().filter(|it| it.has_failed_repair());
@@ -54,8 +53,8 @@ impl StrayCommands<'_> {
         Ok(self.0.logs().strays().discard(id)?)
     }
 
-    /// Gives an unserved log (a stray) this topic name and id, so that it is served once that
-    /// topic's partition is assigned to this broker.
+    /// Gives a stray this topic name and id, so that it is served once that topic's partition is
+    /// assigned to this broker.
     pub fn adopt(
         &self,
         id: &StrayId,
@@ -65,25 +64,23 @@ impl StrayCommands<'_> {
         Ok(self.0.logs().strays().adopt(id, topic, topic_id)?)
     }
 
-    /// Resumes a follower that stopped fetching to avoid a truncation. The records that its leader
-    /// lacks are first copied to a separate, unserved log.
+    /// Resumes a halted follower. The records that its leader lacks are first copied to a stray.
     pub fn resume(&self, key: ReplicaKey) -> Result<(), StrayCommandError> {
-        let partition = self.0.hosted(key).ok_or(HaltError::NotHalted)?;
-        Ok(self.0.halts().resume(self.0.logs(), &partition)?)
+        let partition = self.0.get(key).ok_or(HaltError::NotHalted)?;
+        Ok(self.0.halted_followers().resume(self.0.logs(), &partition)?)
     }
 
-    /// Validates and registers a request to make `stray` (an unserved log) the partition's log at
-    /// the next unclean election. If `stray` is `None`, the election uses the log of the local
-    /// follower, which stopped fetching to avoid a truncation.
-    pub fn stage_replacement(
+    /// Validates and registers a request to make `stray` the partition's log at the next unclean
+    /// election. If `stray` is `None`, the election uses the log of the halted local follower.
+    pub fn stage_restore(
         &self,
         key: ReplicaKey,
         stray: Option<StrayId>,
-    ) -> Result<Arc<Replacement>, StrayCommandError> {
+    ) -> Result<Arc<RestoreRequest>, StrayCommandError> {
         if matches!(self.0.find(key.0, key.1), Err(ReplicaError::NotLeader)) {
             return Err(StrayCommandError::NotAssigned);
         }
-        let (logs, partition) = (self.0.logs(), self.0.hosted(key));
+        let (logs, partition) = (self.0.logs(), self.0.get(key));
         let last_epoch = match &stray {
             None => {
                 let halted = partition.as_ref().and_then(|it| it.describe_halt());
@@ -96,7 +93,9 @@ impl StrayCommands<'_> {
                 let entry = logs.strays().get(id)?;
                 if entry.is_suffix() {
                     let checked = partition.as_ref().and_then(|it| {
-                        it.read_log(|log, _| logs.replacements().check_splice(log, &entry))
+                        it.read_log(|log, _| {
+                            logs.replacements().check_suffix_restorable(log, &entry)
+                        })
                     });
                     checked.ok_or(StrayError::NoContinuation(entry.stray.start_offset))??;
                 }
@@ -104,12 +103,12 @@ impl StrayCommands<'_> {
             }
         };
         let log_epoch = last_epoch.unwrap_or(-1).max(partition.map_or(-1, |it| it.leader_epoch()));
-        Ok(logs.replacements().stage(Replacement { key, stray, log_epoch }))
+        Ok(logs.replacements().stage(RestoreRequest { key, stray, log_epoch }))
     }
 
     /// Checks that the log that an operator asked to restore is now being served. Call it after
     /// this broker has applied the unclean election.
-    pub fn check_replacement(&self, replacement: &Replacement) -> Result<(), StrayCommandError> {
+    pub fn check_restored(&self, replacement: &RestoreRequest) -> Result<(), StrayCommandError> {
         if replacement.stray.as_ref().is_some_and(|id| self.0.logs().strays().get(id).is_ok()) {
             return Err(StrayCommandError::NotRestored);
         }

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{Partition, Replicas, dynamic_settings};
 use crate::blocking;
-use crate::control::Images;
+use crate::control::ImagePublisher;
 use crate::metrics::Metrics;
 
 /// The number of bytes that the background corruption scan reads between two pauses.
@@ -29,7 +29,7 @@ const SETTINGS_INTERVAL: Duration = Duration::from_secs(10);
 pub struct Scrubber {
     /// The broker's static settings, which the dynamic configuration overrides.
     pub settings: Arc<Settings>,
-    pub images: Images,
+    pub images: ImagePublisher,
     pub me: BrokerId,
     pub replicas: Arc<Replicas>,
     pub metrics: Arc<Metrics>,
@@ -57,7 +57,7 @@ impl Scrubber {
                 sleep(remaining.min(SETTINGS_INTERVAL)).await;
             } else {
                 (last_start, delay_max) = (Instant::now(), Duration::MAX);
-                self.pass(&mut options).await;
+                self.scrub_all(&mut options).await;
             }
         }
     }
@@ -74,7 +74,7 @@ impl Scrubber {
         }
     }
 
-    async fn pass(&self, options: &mut Options) {
+    async fn scrub_all(&self, options: &mut Options) {
         let mut partitions = self.replicas.all().to_vec();
         // Start the scan at a random partition, so that all logs are eventually covered even if the
         // broker keeps restarting before a scan completes.
@@ -92,9 +92,10 @@ impl Scrubber {
                     Err(error) => {
                         tracing::error!("{}: the scrubber {error}", partition.id);
                         self.metrics.scrub_errors.increment();
-                        partition.unreadable(offset, &ReadError::Storage(error));
-                        self.replicas.isr_may_change(&partition);
-                        let next = partition.read_log(|log, _| log.segments_from(offset).nth(1));
+                        partition.handle_read_error(offset, &ReadError::Storage(error));
+                        self.replicas.request_isr_check(&partition);
+                        let next = partition
+                            .read_log(|log, _| log.segment_base_offsets_from(offset).nth(1));
                         offset = next.flatten().unwrap_or(end);
                     }
                 }
@@ -112,7 +113,7 @@ impl Scrubber {
         options: &mut Options,
     ) -> Result<Option<i64>, StorageError> {
         let planner = partition.clone();
-        let planned = blocking::run(move || planner.plan_check(offset, Log::log_end_offset)).await;
+        let planned = blocking::run(move || planner.plan_scan(offset, Log::log_end_offset)).await;
         let Some(mut check) = planned.unwrap_or(Ok(None))? else { return Ok(None) };
         while !check.is_done() {
             let step = blocking::run(move || check.advance(STEP_BYTES).map(|read| (check, read)));
@@ -130,7 +131,7 @@ impl Scrubber {
             sleep(Duration::from_secs_f64(seconds).min(START_DELAY_MAX)).await;
         }
         let next = check.offsets.end;
-        let found = partition.checked(check);
+        let found = partition.record_scan(check);
         if found > 0 {
             mutants::reach(RecoveryPath::ScrubberFinding);
             self.metrics.corrupt_ranges_found.add(found as u64);

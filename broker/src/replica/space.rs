@@ -34,14 +34,18 @@ impl ClusterView {
     ///   that is joining the ISR.
     /// - The replica is marked read-only, so the controller does not admit it to the ISR. The
     ///   broker then reports it as offline, which makes the leader discard its fetch position.
-    pub(super) fn drop_limit(&self, me: BrokerId, partition: &Partition) -> Option<i64> {
+    pub(super) fn droppable_below_offset(
+        &self,
+        me: BrokerId,
+        partition: &Partition,
+    ) -> Option<i64> {
         let state = self.image.partitions.get(&partition.id)?;
         let is_dispensable = state.leader.is_some_and(|leader| leader != me)
             && !state.isr.contains(&me)
             && !state.elr.contains(&me)
             && partition.halt().is_none()
-            && partition.read_log(|log, _| log.hold().is_none())?;
-        let measured = partition.measure().filter(|_| is_dispensable)?;
+            && partition.read_log(|log, _| log.sole_copy_offset().is_none())?;
+        let measured = partition.metrics_snapshot().filter(|_| is_dispensable)?;
         let lag = measured.follower_lag?;
         if self.is_confirmed && state.replica_state(me) == ReplicaState::ReadOnly {
             return Some(i64::MAX);
@@ -65,7 +69,7 @@ impl SpaceMonitor {
     pub async fn start(&self) {
         for directory in 0..self.replicas.logs().directories().len() {
             if self.health().has_space(directory) {
-                self.take_reserve(directory).await;
+                self.allocate_reserve(directory).await;
             }
         }
         self.handle_exhausted().await;
@@ -76,13 +80,13 @@ impl SpaceMonitor {
         let mut status = self.health().subscribe();
         loop {
             self.handle_exhausted().await;
-            let full = self.health().full();
+            let full = self.health().full_directories();
             tokio::select! {
                 _ = status.changed() => {}
                 () = sleep(SPACE_CHECK_INTERVAL), if !full.is_empty() => {
                     for directory in full {
-                        self.drop_copies(directory).await;
-                        self.take_reserve(directory).await;
+                        self.drop_repair_copies(directory).await;
+                        self.allocate_reserve(directory).await;
                     }
                 }
             }
@@ -90,12 +94,12 @@ impl SpaceMonitor {
     }
 
     async fn handle_exhausted(&self) {
-        for directory in self.health().exhausted() {
-            if self.drop_copies(directory).await {
+        for directory in self.health().exhausted_directories() {
+            if self.drop_repair_copies(directory).await {
                 // Keep rejecting appends for a moment, so that a producer's batches in flight do
                 // not overtake the one that failed.
                 sleep(SPACE_CHECK_INTERVAL).await;
-                self.take_reserve(directory).await;
+                self.allocate_reserve(directory).await;
             }
             self.health().declare_full(directory);
         }
@@ -103,22 +107,22 @@ impl SpaceMonitor {
 
     /// Deletes partly re-replicated logs in a directory to free space. Returns whether it deleted
     /// any.
-    async fn drop_copies(&self, directory: usize) -> bool {
+    async fn drop_repair_copies(&self, directory: usize) -> bool {
         if mutants::active(Mutant::RepairWithoutSpace)
-            || self.replicas.logs().copies_in(directory).is_empty()
+            || self.replicas.logs().repair_copies_in(directory).is_empty()
         {
             return false;
         }
         // Catch up with the controller, so that the metadata's read-only replica states can be
         // trusted. They cannot change to `Online` meanwhile, because only this task makes a full
         // directory writable again.
-        let is_confirmed = self.health().full().contains(&directory)
+        let is_confirmed = self.health().full_directories().contains(&directory)
             && !self.replicas.states().is_reporting()
             && self.membership.controller.catch_up(CATCH_UP_TIMEOUT).await.is_ok();
         let view = ClusterView { image: self.membership.images.load(), is_confirmed };
         let replicas = self.replicas.clone();
         let job = blocking::run_job(async move {
-            let deleted = replicas.drop_copies(directory, &view).await;
+            let deleted = replicas.drop_repair_copies(directory, &view).await;
             let has_deleted = !deleted.is_empty();
             for log in deleted {
                 if let Err(error) = log.remove() {
@@ -130,9 +134,9 @@ impl SpaceMonitor {
         job.await.unwrap_or(false)
     }
 
-    async fn take_reserve(&self, directory: usize) {
+    async fn allocate_reserve(&self, directory: usize) {
         let health = self.health().clone();
-        if let Err(error) = blocking::run(move || health.take_reserve(directory)).await {
+        if let Err(error) = blocking::run(move || health.allocate_reserve(directory)).await {
             tracing::error!("failed to check the free disk space: {error}");
         }
     }

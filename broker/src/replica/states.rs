@@ -17,7 +17,7 @@ use mutants::Mutant;
 use tokio::sync::{Notify, watch};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-use super::hosted::Hosted;
+use super::hosted::HostedReplicas;
 use super::{ReplicaKey, Replicas};
 use crate::control::{COMMANDS_PER_CALL, Membership, Requester};
 use crate::logs::{DiskStatus, LogManager};
@@ -32,14 +32,14 @@ const REJECTED_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// be reported to the controller.
 pub(super) struct LocalStates {
     logs: Arc<LogManager>,
-    hosted: Arc<Hosted>,
+    hosted: Arc<HostedReplicas>,
     changed: Mutex<BTreeSet<ReplicaKey>>,
     has_changed: Notify,
     is_reporting: AtomicBool,
 }
 
 impl LocalStates {
-    pub(super) fn new(logs: Arc<LogManager>, hosted: Arc<Hosted>) -> Self {
+    pub(super) fn new(logs: Arc<LogManager>, hosted: Arc<HostedReplicas>) -> Self {
         Self {
             logs,
             hosted,
@@ -69,29 +69,28 @@ impl LocalStates {
         Some(if is_full { ReplicaState::ReadOnly } else { ReplicaState::Online })
     }
 
-    /// Queues a replica whose state (online, read-only or offline) may have changed and need
-    /// reporting to the controller.
-    pub(super) fn changed(&self, key: ReplicaKey) {
+    /// Queues a replica whose state may have changed and need reporting to the controller.
+    pub(super) fn mark_changed(&self, key: ReplicaKey) {
         self.lock().insert(key);
         self.has_changed.notify_one();
     }
 
-    /// Queues a report to the controller for each replica whose local state (online, read-only or
-    /// offline) differs from its state in `published`.
-    pub(super) fn compare(&self, published: Vec<(ReplicaKey, ReplicaState)>) {
-        let full = self.logs.health().full();
+    /// Queues a report to the controller for each replica whose local state differs from its state
+    /// in `published`.
+    pub(super) fn queue_differing(&self, published: Vec<(ReplicaKey, ReplicaState)>) {
+        let full = self.logs.health().full_directories();
         for (key, state) in published {
             if self.state_of(key, &full) != Some(state) {
-                self.changed(key);
+                self.mark_changed(key);
             }
         }
     }
 }
 
-/// A replica's local state (online, read-only or offline), which must be reported to the controller
-/// because the metadata shows a different state.
+/// A replica's local state, which must be reported to the controller because the metadata shows a
+/// different state.
 #[derive(Debug, PartialEq, Eq)]
-struct Correction {
+struct StateCorrection {
     key: ReplicaKey,
     /// The leader epoch in which the replica state was observed. The controller rejects a report
     /// from an older epoch, because an election since then may have allowed a lost log to be
@@ -100,19 +99,19 @@ struct Correction {
     state: ReplicaState,
 }
 
-/// Takes replicas from `due`, and returns up to `count_max` whose local state (online, read-only or
-/// offline) differs from the metadata.
+/// Takes replicas from `due`, and returns up to `count_max` whose local state differs from the
+/// metadata.
 fn reconcile(
     image: &ClusterImage,
     me: BrokerId,
     due: &mut BTreeSet<ReplicaKey>,
     count_max: usize,
     state_of: impl Fn(ReplicaKey) -> Option<ReplicaState>,
-) -> Vec<Correction> {
+) -> Vec<StateCorrection> {
     let correct = |key: ReplicaKey| {
         let partition = image.partition(&image.topic_by_id(&key.0)?.name, key.1)?;
         let state = state_of(key).filter(|_| partition.replicas.contains(&me))?;
-        let correction = Correction { key, leader_epoch: partition.leader_epoch, state };
+        let correction = StateCorrection { key, leader_epoch: partition.leader_epoch, state };
         (partition.replica_state(me) != state).then_some(correction)
     };
     std::iter::from_fn(|| due.pop_first()).filter_map(correct).take(count_max).collect()
@@ -148,7 +147,7 @@ impl StateReporter {
         let mut retry = interval(REJECTED_RETRY_INTERVAL);
         retry.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            self.catch_up().await;
+            self.report_all().await;
             tokio::select! {
                 () = self.states.has_changed.notified() => {}
                 Ok(()) = self.health.changed() => self.health.mark_changed(),
@@ -160,7 +159,7 @@ impl StateReporter {
     }
 
     /// Reports all replica states that differ from the metadata, and waits for the responses.
-    pub async fn catch_up(&mut self) {
+    pub async fn report_all(&mut self) {
         self.states.is_reporting.store(true, Ordering::SeqCst);
         loop {
             let corrections = self.next_corrections();
@@ -174,7 +173,7 @@ impl StateReporter {
         self.states.is_reporting.store(false, Ordering::SeqCst);
     }
 
-    fn next_corrections(&mut self) -> Vec<Correction> {
+    fn next_corrections(&mut self) -> Vec<StateCorrection> {
         // Read the change notifications first, then the metadata image, then the local replica
         // states, so that each is at least as recent as the one before.
         let changed = std::mem::take(&mut *self.states.lock());
@@ -192,17 +191,17 @@ impl StateReporter {
                     .filter_map(|it| Some((image.topics.get(&it.id.topic)?.id, it.id.partition))),
             );
         }
-        let (states, full) = (&self.states, self.states.logs.health().full());
+        let (states, full) = (&self.states, self.states.logs.health().full_directories());
         let state_of = |key| states.state_of(key, &full);
         reconcile(&image, self.me, &mut self.due, COMMANDS_PER_CALL, state_of)
     }
 
     /// Sends replica states to the controller. Returns false if any must be sent again.
-    async fn submit(&mut self, corrections: Vec<Correction>) -> bool {
+    async fn submit(&mut self, corrections: Vec<StateCorrection>) -> bool {
         let (broker, broker_epoch) = (self.me, self.membership.epoch());
         let commands: Vec<Command> = corrections
             .iter()
-            .map(|&Correction { key: (topic_id, partition), leader_epoch, state }| {
+            .map(|&StateCorrection { key: (topic_id, partition), leader_epoch, state }| {
                 Command::SetReplicaState(SetReplicaState {
                     broker,
                     broker_epoch,
@@ -224,7 +223,7 @@ impl StateReporter {
             }
         };
         let mut is_complete = true;
-        for (Correction { key, .. }, outcome) in corrections.into_iter().zip(outcomes) {
+        for (StateCorrection { key, .. }, outcome) in corrections.into_iter().zip(outcomes) {
             match outcome {
                 // The controller accepted the replica state. The resulting metadata update makes
                 // this task compare the replica again.
@@ -259,7 +258,7 @@ mod tests {
     const ID: Uuid = Uuid::from_u128(7);
 
     #[test]
-    fn only_assigned_replicas_with_another_state_are_corrected_in_batches() {
+    fn only_assigned_replicas_whose_state_differs_are_reported_in_batches() {
         let mut image = ClusterImage::default();
         for (index, replicas) in [[1, 2], [1, 2], [2, 3], [2, 1], [2, 1]].iter().enumerate() {
             let state = partition("orders", index as i32, replicas);
@@ -275,7 +274,7 @@ mod tests {
         let mut due: BTreeSet<ReplicaKey> = (0..6).map(|index| (ID, index)).collect();
         due.insert((Uuid::nil(), 1));
         for (index, state) in [(1, ReplicaState::Offline), (4, ReplicaState::ReadOnly)] {
-            let expected = Correction { key: (ID, index), leader_epoch: 3, state };
+            let expected = StateCorrection { key: (ID, index), leader_epoch: 3, state };
             assert_eq!(reconcile(&image, 1, &mut due, 1, state_of), [expected]);
         }
         assert!(reconcile(&image, 1, &mut due, 1, state_of).is_empty());

@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use metadata::contract::partition;
 use metadata::{ClusterImage, DeletionCause, DeletionProof, Record, Topic, Uuid};
-use partition_log::{DiskSpace, Host, Shared, StorageError};
+use partition_log::{DiskSpace, Host, SharedLogResources, StorageError};
 use records::BatchBuilder;
 use strays::Reason;
 use tempfile::tempdir;
@@ -15,7 +15,9 @@ use tokio::sync::{mpsc, watch};
 
 use super::space::ClusterView;
 use super::*;
-use crate::logs::{Directories, Evidence, LogDirectory, LogManager, LogManagerOptions, MoveError};
+use crate::logs::{
+    DeletionEvidence, Directories, LogDirectory, LogManager, LogManagerOptions, MoveError,
+};
 use crate::peer::PeerOptions;
 
 const ID: Uuid = Uuid::from_u128(7);
@@ -49,7 +51,7 @@ impl Broker {
             LogManagerOptions {
                 me: 1,
                 last_store: None,
-                shared: Shared::new(0, 100),
+                shared: SharedLogResources::new(0, 100),
                 threads_per_directory: 1,
             },
             Directories::new(directories.collect(), Vec::new(), HOST, 0),
@@ -76,34 +78,36 @@ impl Broker {
         let replicas =
             Replicas::new(options, logs, fetchers, mpsc::channel(1).0, mpsc::unbounded_channel().0);
         let mut broker = Self { replicas, image: ClusterImage::default() };
-        broker.connect(image).await;
-        broker.replicas.recovered(&broker.image);
+        broker.apply_first_update(image).await;
+        broker.replicas.complete_recovery(&broker.image);
         broker
     }
 
     /// Applies `image` as the first metadata update from a newly connected controller.
-    async fn connect(&mut self, image: ClusterImage) {
+    async fn apply_first_update(&mut self, image: ClusterImage) {
         self.update(image, false).await;
     }
 
     /// Applies `image` as a further metadata update from the same controller.
-    async fn decide(&mut self, image: ClusterImage) {
+    async fn apply_incremental_update(&mut self, image: ClusterImage) {
         self.update(image, true).await;
     }
 
     async fn update(&mut self, image: ClusterImage, incremental: bool) {
         let records = self.image.delta(&image);
-        let evidence =
-            Evidence { continues: incremental.then_some(&self.image), deletion_proofs: &[] };
-        self.replicas.logs().disposer().learn(&image, &records, &evidence);
+        let evidence = DeletionEvidence {
+            continues: incremental.then_some(&self.image),
+            deletion_proofs: &[],
+        };
+        self.replicas.logs().disposer().record_evidence(&image, &records, &evidence);
         self.replicas.apply(&image, &records).await;
         self.image = image;
     }
 
     /// Starts the test broker as a follower with ten committed records in leader epoch 0.
-    async fn filled(root: &Path, log_dirs: &[u128]) -> Self {
+    async fn start_with_records(root: &Path, log_dirs: &[u128]) -> Self {
         let mut broker = Self::start(root, log_dirs, ClusterImage::default()).await;
-        broker.decide(orders(0)).await;
+        broker.apply_incremental_update(in_sync_image(0)).await;
         broker.replicate(0, 10);
         broker
     }
@@ -120,13 +124,13 @@ impl Broker {
     }
 
     /// Reports the size of the leader's log, as if the next periodic check were due.
-    async fn receive_size(&mut self, bytes: u64) {
-        self.replicas.logs().copies().set_sizes(vec![((ID, 0), Some(bytes))], i64::MAX / 2);
-        self.decide(self.image.clone()).await;
+    async fn receive_leader_size(&mut self, bytes: u64) {
+        self.replicas.logs().repair_copies().set_sizes(vec![((ID, 0), Some(bytes))], i64::MAX / 2);
+        self.apply_incremental_update(self.image.clone()).await;
     }
 
     /// Reports a write that failed for lack of space.
-    fn fill(&self, directory: usize) {
+    fn report_disk_full(&self, directory: usize) {
         let path = self.replicas.logs().directories()[directory].path.join("file");
         let source = io::ErrorKind::StorageFull.into();
         self.replicas.disks().report(&StorageError { operation: "write to", path, source });
@@ -140,8 +144,7 @@ impl Broker {
         self.replicas.find(ID, 0).unwrap()
     }
 
-    /// High watermark and log end offset.
-    fn ends(&self) -> (i64, i64) {
+    fn high_watermark_and_log_end(&self) -> (i64, i64) {
         let offsets = self.partition().offsets().unwrap();
         (offsets.high_watermark, offsets.log_end_offset)
     }
@@ -165,63 +168,70 @@ fn image(id: Uuid, state: metadata::Partition) -> ClusterImage {
     ClusterImage::from_records(&[Record::from(state), Record::Topic(topic)])
 }
 
-fn state(replicas: &[i32], leader_epoch: i32) -> metadata::Partition {
+fn partition_state(replicas: &[i32], leader_epoch: i32) -> metadata::Partition {
     metadata::Partition { leader_epoch, ..partition("orders", 0, replicas) }
 }
 
 /// Builds a metadata image in which broker 2 leads the `orders` partition, and broker 1 is in the
 /// ISR.
-fn orders(leader_epoch: i32) -> ClusterImage {
-    image(ID, state(&[2, 1], leader_epoch))
+fn in_sync_image(leader_epoch: i32) -> ClusterImage {
+    image(ID, partition_state(&[2, 1], leader_epoch))
 }
 
 /// Builds a metadata image in which broker 2 leads the `orders` partition, and broker 1 is outside
 /// the ISR.
-fn out_of_sync(leader_epoch: i32) -> ClusterImage {
-    image(ID, metadata::Partition { isr: [2][..].into(), ..state(&[2, 1], leader_epoch) })
+fn out_of_sync_image(leader_epoch: i32) -> ClusterImage {
+    image(ID, metadata::Partition { isr: [2][..].into(), ..partition_state(&[2, 1], leader_epoch) })
 }
 
-fn with(mut image: ClusterImage, cause: DeletionCause) -> ClusterImage {
+fn with_deletion_proof(mut image: ClusterImage, cause: DeletionCause) -> ClusterImage {
     image.apply(&Record::DeletionProof(DeletionProof { sequence: 0, topic_id: ID, cause }));
     image
 }
 
 #[tokio::test]
-async fn a_log_that_the_metadata_lacks_returns_with_its_topic_id() {
-    let foreign = image(Uuid::max(), state(&[2, 1], 0));
-    for wrong in [ClusterImage::default(), foreign, image(ID, state(&[2, 3], 5))] {
+async fn a_stray_is_served_again_when_its_topic_id_is_assigned_again() {
+    let foreign = image(Uuid::max(), partition_state(&[2, 1], 0));
+    for wrong in [ClusterImage::default(), foreign, image(ID, partition_state(&[2, 3], 5))] {
         let root = tempdir().unwrap();
-        let mut broker = Broker::filled(root.path(), &[1]).await;
-        broker.connect(wrong.clone()).await;
+        let mut broker = Broker::start_with_records(root.path(), &[1]).await;
+        broker.apply_first_update(wrong.clone()).await;
         assert_eq!(broker.strays(), [(Reason::Unassigned, 0, 10)]);
-        broker.connect(orders(0)).await;
-        assert_eq!(broker.ends(), (10, 10));
+        broker.apply_first_update(in_sync_image(0)).await;
+        assert_eq!(broker.high_watermark_and_log_end(), (10, 10));
 
         broker.replicate(0, 20);
         drop(broker);
         Broker::start(root.path(), &[1], wrong).await;
-        assert_eq!(Broker::start(root.path(), &[1], orders(0)).await.ends(), (20, 20));
+        assert_eq!(
+            Broker::start(root.path(), &[1], in_sync_image(0)).await.high_watermark_and_log_end(),
+            (20, 20)
+        );
     }
 }
 
 #[tokio::test]
-async fn a_decision_or_a_tombstone_deletes_logs_and_strays() {
+async fn a_seen_removal_or_a_deletion_proof_deletes_logs_and_strays() {
     let moved = DeletionCause::Reassigned { partition: 0, broker: 1, leader_epoch: 1 };
     for (after, cause) in [
         (ClusterImage::default(), DeletionCause::TopicDeleted),
-        (image(ID, state(&[2, 3], 1)), moved),
+        (image(ID, partition_state(&[2, 3], 1)), moved),
     ] {
         for way in ["witnessed", "at startup", "late"] {
             let root = tempdir().unwrap();
-            let mut broker = Broker::filled(root.path(), &[1]).await;
+            let mut broker = Broker::start_with_records(root.path(), &[1]).await;
             match way {
-                "witnessed" => broker.decide(after.clone()).await,
+                "witnessed" => broker.apply_incremental_update(after.clone()).await,
                 "at startup" => {
-                    broker = Broker::start(root.path(), &[1], with(after.clone(), cause)).await
+                    broker =
+                        Broker::start(root.path(), &[1], with_deletion_proof(after.clone(), cause))
+                            .await
                 }
                 _ => {
-                    broker.connect(after.clone()).await;
-                    broker.decide(with(after.clone(), cause)).await;
+                    broker.apply_first_update(after.clone()).await;
+                    broker
+                        .apply_incremental_update(with_deletion_proof(after.clone(), cause))
+                        .await;
                 }
             }
             assert_eq!(broker.strays(), [], "{way}");
@@ -231,48 +241,57 @@ async fn a_decision_or_a_tombstone_deletes_logs_and_strays() {
 }
 
 #[tokio::test]
-async fn a_stray_with_the_longest_name_returns_without_a_valid_description() {
+async fn a_stray_with_the_longest_name_is_restored_without_a_valid_description() {
     for description in ["", "{", "[]", "\0"] {
         let root = tempdir().unwrap();
         let long = image(ID, partition(&"x".repeat(249), 0, &[2, 1]));
         let mut broker = Broker::start(root.path(), &[1], ClusterImage::default()).await;
-        broker.decide(long.clone()).await;
+        broker.apply_incremental_update(long.clone()).await;
         broker.replicate(0, 10);
-        broker.connect(ClusterImage::default()).await;
+        broker.apply_first_update(ClusterImage::default()).await;
         fs::write(broker.stray_path().join("janus-stray.json"), description).unwrap();
-        assert_eq!(Broker::start(root.path(), &[1], long).await.ends().1, 10);
+        assert_eq!(Broker::start(root.path(), &[1], long).await.high_watermark_and_log_end().1, 10);
     }
 }
 
 #[tokio::test]
-async fn a_directory_that_was_left_out_does_not_displace_a_newer_log() {
+async fn a_directory_unused_in_the_last_run_does_not_displace_a_newer_log() {
     let root = tempdir().unwrap();
-    Broker::filled(root.path(), &[1, 2]).await;
+    Broker::start_with_records(root.path(), &[1, 2]).await;
     for _ in 0..2 {
-        assert_eq!(Broker::start(root.path(), &[2], orders(1)).await.replicas.offline().len(), 1);
+        assert_eq!(
+            Broker::start(root.path(), &[2], in_sync_image(1)).await.replicas.offline().len(),
+            1
+        );
     }
-    let mut broker = Broker::start(root.path(), &[2], out_of_sync(1)).await;
-    broker.receive_size(2_000).await;
+    let mut broker = Broker::start(root.path(), &[2], out_of_sync_image(1)).await;
+    broker.receive_leader_size(2_000).await;
     broker.replicate(1, 20);
     drop(broker);
-    let broker = Broker::start(root.path(), &[1, 2], orders(1)).await;
-    assert_eq!((broker.ends(), broker.strays()), ((20, 20), vec![(Reason::Superseded, 0, 10)]));
+    let broker = Broker::start(root.path(), &[1, 2], in_sync_image(1)).await;
+    assert_eq!(
+        (broker.high_watermark_and_log_end(), broker.strays()),
+        ((20, 20), vec![(Reason::Superseded, 0, 10)])
+    );
 }
 
 #[tokio::test]
 async fn a_log_that_is_lost_before_its_first_checkpoint_stays_offline() {
     let root = tempdir().unwrap();
-    Broker::filled(root.path(), &[1]).await;
+    Broker::start_with_records(root.path(), &[1]).await;
     fs::remove_dir_all(root.path().join("1/orders-0")).unwrap();
-    assert_eq!(Broker::start(root.path(), &[1], orders(1)).await.replicas.offline().len(), 1);
+    assert_eq!(
+        Broker::start(root.path(), &[1], in_sync_image(1)).await.replicas.offline().len(),
+        1
+    );
 }
 
 #[tokio::test]
 async fn a_leader_without_its_segments_does_not_move_the_log_start() {
     let root = tempdir().unwrap();
-    Broker::filled(root.path(), &[1]).await.replicas.close(1);
+    Broker::start_with_records(root.path(), &[1]).await.replicas.close(1);
     fs::remove_file(root.path().join("1/orders-0/00000000000000000000.log")).unwrap();
-    let broker = Broker::start(root.path(), &[1], image(ID, state(&[1, 2], 1))).await;
+    let broker = Broker::start(root.path(), &[1], image(ID, partition_state(&[1, 2], 1))).await;
     let offsets = broker.partition().offsets().unwrap();
     assert_eq!((offsets.log_start_offset, offsets.log_end_offset), (0, 10));
 }
@@ -280,77 +299,88 @@ async fn a_leader_without_its_segments_does_not_move_the_log_start() {
 #[tokio::test]
 async fn a_follower_halts_after_a_kill_and_its_log_survives_a_reassignment() {
     let root = tempdir().unwrap();
-    Broker::filled(root.path(), &[1]).await;
-    let broker = Broker::start(root.path(), &[1], orders(1)).await;
+    Broker::start_with_records(root.path(), &[1]).await;
+    let broker = Broker::start(root.path(), &[1], in_sync_image(1)).await;
     let partition = broker.partition();
     assert!(matches!(partition.truncate_diverging(1, 0, 9, 0), Err(ReplicaError::Halted)));
     assert!(matches!(partition.fetch_position(1), Err(ReplicaError::Halted)));
-    partition.hold_halted().unwrap();
+    partition.protect_halted_log().unwrap();
     let moved = DeletionCause::Reassigned { partition: 0, broker: 1, leader_epoch: 2 };
-    let broker = Broker::start(root.path(), &[1], with(image(ID, state(&[2, 3], 2)), moved)).await;
+    let broker = Broker::start(
+        root.path(),
+        &[1],
+        with_deletion_proof(image(ID, partition_state(&[2, 3], 2)), moved),
+    )
+    .await;
     assert_eq!(broker.strays(), [(Reason::Unassigned, 0, 10)]);
 }
 
 #[tokio::test]
 async fn a_tail_above_the_known_high_watermark_is_kept_until_it_expires() {
     let root = tempdir().unwrap();
-    Broker::filled(root.path(), &[1]).await;
+    Broker::start_with_records(root.path(), &[1]).await;
     fs::write(root.path().join("1/janus-high-watermarks"), [0xff; 100]).unwrap();
     let log = root.path().join("1/orders-0");
     let before = fs::read(log.join("00000000000000000000.log")).unwrap();
-    let broker = Broker::start(root.path(), &[1], orders(1)).await;
+    let broker = Broker::start(root.path(), &[1], in_sync_image(1)).await;
     broker.partition().truncate_diverging(1, 0, 5, 0).unwrap();
     let mut files = fs::read_dir(&log).unwrap().map(|it| it.unwrap().path());
     let copy = files.find(|it| it.extension().is_some_and(|it| it == "truncated")).unwrap();
     assert_eq!(fs::read(&copy).unwrap(), before[before.len() / 2..]);
     assert_eq!(broker.strays(), []);
 
-    let broker = Broker::start(root.path(), &[1], orders(1)).await;
+    let broker = Broker::start(root.path(), &[1], in_sync_image(1)).await;
     for (days, exists) in [(6, true), (8, false)] {
         let now_ms = crate::clock::now_ms() + days * 86_400_000;
-        broker.partition().retain(now_ms).unwrap().unwrap().unlink().unwrap();
+        broker.partition().enforce_retention(now_ms).unwrap().unwrap().unlink().unwrap();
         assert_eq!(copy.exists(), exists);
     }
 }
 
 #[tokio::test]
-async fn restoring_a_stray_keeps_what_it_displaces() {
+async fn restoring_a_stray_keeps_the_replaced_records() {
     for cut in [0, 4] {
         let root = tempdir().unwrap();
-        let mut broker = Broker::filled(root.path(), &[1]).await;
-        broker.decide(orders(1)).await;
+        let mut broker = Broker::start_with_records(root.path(), &[1]).await;
+        broker.apply_incremental_update(in_sync_image(1)).await;
         broker.partition().truncate_diverging(1, 0, cut, 0).unwrap_err();
         broker.commands().resume((ID, 0)).unwrap();
         assert_eq!(
-            (broker.ends(), broker.strays()),
+            (broker.high_watermark_and_log_end(), broker.strays()),
             ((cut, cut), vec![(Reason::Truncated, cut, 10)])
         );
         broker.replicate(1, 7);
 
         let stray = broker.replicas.strays()[0].id();
-        let staged = broker.commands().stage_replacement((ID, 0), Some(stray)).unwrap();
-        let elected =
-            metadata::Partition { recovering: true, isr: [1][..].into(), ..state(&[1, 2], 2) };
-        broker.decide(image(ID, elected)).await;
-        broker.commands().check_replacement(&staged).unwrap();
+        let staged = broker.commands().stage_restore((ID, 0), Some(stray)).unwrap();
+        let elected = metadata::Partition {
+            recovering: true,
+            isr: [1][..].into(),
+            ..partition_state(&[1, 2], 2)
+        };
+        broker.apply_incremental_update(image(ID, elected)).await;
+        broker.commands().check_restored(&staged).unwrap();
         let reason = if cut == 0 { Reason::Superseded } else { Reason::Truncated };
-        assert_eq!((broker.ends(), broker.strays()), ((10, 10), vec![(reason, cut, 7)]));
+        assert_eq!(
+            (broker.high_watermark_and_log_end(), broker.strays()),
+            ((10, 10), vec![(reason, cut, 7)])
+        );
     }
 }
 
 #[tokio::test]
 async fn a_follower_halts_if_the_leader_has_other_records_in_the_same_epoch() {
     let root = tempdir().unwrap();
-    let mut broker = Broker::filled(root.path(), &[1]).await;
+    let mut broker = Broker::start_with_records(root.path(), &[1]).await;
     let (partition, recovered) = (broker.partition(), metadata::recovery::EPOCHS_SKIPPED);
-    broker.connect(orders(recovered)).await;
-    assert_eq!(partition.record_before_recovery(1), None);
-    assert_eq!(partition.record_before_recovery(recovered), Some((9, 0)));
+    broker.apply_first_update(in_sync_image(recovered)).await;
+    assert_eq!(partition.last_record_before_recovery(1), None);
+    assert_eq!(partition.last_record_before_recovery(recovered), Some((9, 0)));
     let compare = |offset, value: &[u8]| {
         let mut batch = BatchBuilder::new(offset);
         batch.partition_leader_epoch = 0;
         batch.push_next(0, None, Some(value));
-        partition.truncate_fork(recovered, &batch.build().unwrap())
+        partition.truncate_if_forked(recovered, &batch.build().unwrap())
     };
     assert!(!compare(9, b"record").unwrap());
     assert!(!compare(10, b"after a gap").unwrap());
@@ -362,31 +392,32 @@ async fn a_follower_halts_if_the_leader_has_other_records_in_the_same_epoch() {
 #[tokio::test]
 async fn an_unreconciled_follower_keeps_forked_records_above_its_high_watermark() {
     let root = tempdir().unwrap();
-    let mut broker = Broker::filled(root.path(), &[1]).await;
+    let mut broker = Broker::start_with_records(root.path(), &[1]).await;
     let batch = |value: &[u8]| {
         let mut batch = BatchBuilder::new(10);
         batch.partition_leader_epoch = 1;
         batch.push_next(0, None, Some(value));
         batch.build().unwrap()
     };
-    broker.decide(orders(1)).await;
+    broker.apply_incremental_update(in_sync_image(1)).await;
     broker.partition().append_fetched(1, batch(b"record"), true, 10, 0, 0).unwrap();
 
     let recovered = 1 + metadata::recovery::EPOCHS_SKIPPED;
-    let mut unreconciled = metadata::Partition { isr: [2][..].into(), ..state(&[2, 1], recovered) };
+    let mut unreconciled =
+        metadata::Partition { isr: [2][..].into(), ..partition_state(&[2, 1], recovered) };
     let mut states = (*unreconciled.states).clone();
     states.unreconciled = [1].into_iter().collect();
     unreconciled.states = states.into();
-    broker.connect(image(ID, unreconciled)).await;
+    broker.apply_first_update(image(ID, unreconciled)).await;
 
-    let truncated = broker.partition().truncate_fork(recovered, &batch(b"forked"));
+    let truncated = broker.partition().truncate_if_forked(recovered, &batch(b"forked"));
     assert!(matches!(truncated, Err(ReplicaError::Halted)), "{truncated:?}");
     broker.commands().resume((ID, 0)).unwrap();
     assert_eq!(broker.strays(), [(Reason::Truncated, 10, 11)]);
 }
 
 #[tokio::test]
-async fn a_torn_topic_id_is_completed_unless_the_log_was_never_synced() {
+async fn a_torn_topic_id_file_is_repaired_unless_the_log_was_never_synced() {
     let other_topic = "version: 0\ntopic_id: BBB";
     for (text, is_synced, end_offset) in [
         ("vers", true, Some(10)),
@@ -395,13 +426,17 @@ async fn a_torn_topic_id_is_completed_unless_the_log_was_never_synced() {
         (other_topic, true, None),
     ] {
         let root = tempdir().unwrap();
-        let broker = Broker::filled(root.path(), &[1]).await;
+        let broker = Broker::start_with_records(root.path(), &[1]).await;
         if is_synced {
             broker.replicas.close(1);
         }
         fs::write(root.path().join("1/orders-0/partition.metadata"), text).unwrap();
-        let broker = Broker::start(root.path(), &[1], orders(0)).await;
-        assert_eq!(broker.replicas.find(ID, 0).ok().map(|_| broker.ends().1), end_offset, "{text}");
+        let broker = Broker::start(root.path(), &[1], in_sync_image(0)).await;
+        assert_eq!(
+            broker.replicas.find(ID, 0).ok().map(|_| broker.high_watermark_and_log_end().1),
+            end_offset,
+            "{text}"
+        );
         assert_eq!(broker.strays().len(), usize::from(!is_synced));
     }
 }
@@ -410,9 +445,10 @@ async fn a_torn_topic_id_is_completed_unless_the_log_was_never_synced() {
 async fn a_lost_log_is_replaced_only_for_the_leader_of_an_unclean_election() {
     for (leader, is_replaced) in [(None, false), (Some(1), true)] {
         let root = tempdir().unwrap();
-        Broker::filled(root.path(), &[1]).await;
+        Broker::start_with_records(root.path(), &[1]).await;
         fs::remove_dir_all(root.path().join("1/orders-0")).unwrap();
-        let recovering = metadata::Partition { recovering: true, leader, ..state(&[1], 1) };
+        let recovering =
+            metadata::Partition { recovering: true, leader, ..partition_state(&[1], 1) };
         let broker = Broker::start(root.path(), &[1], image(ID, recovering)).await;
         assert_eq!(broker.replicas.find(ID, 0).is_ok(), is_replaced);
     }
@@ -422,53 +458,63 @@ async fn a_lost_log_is_replaced_only_for_the_leader_of_an_unclean_election() {
 async fn the_replica_of_a_missing_directory_is_copied_only_if_it_fits() {
     let root = tempdir().unwrap();
     let (log, marker) = (root.path().join("2/orders-0"), "janus-repair-copy");
-    Broker::filled(root.path(), &[1, 2]).await;
-    Broker::start(root.path(), &[2], out_of_sync(1)).await;
+    Broker::start_with_records(root.path(), &[1, 2]).await;
+    Broker::start(root.path(), &[2], out_of_sync_image(1)).await;
     // Restart again, so that `janus-log-dirs` no longer lists the missing directory.
-    let mut broker = Broker::start(root.path(), &[2], out_of_sync(1)).await;
-    broker.receive_size(8_001).await;
+    let mut broker = Broker::start(root.path(), &[2], out_of_sync_image(1)).await;
+    broker.receive_leader_size(8_001).await;
     let error = broker.replicas.offline().remove(0).error;
     assert!(error.contains("needs 8001 bytes") && error.contains("only 8000 bytes"), "{error}");
     assert!(!log.exists());
 
-    broker.receive_size(8_000).await;
+    broker.receive_leader_size(8_000).await;
     broker.replicate(1, 10);
     assert!(log.join(marker).exists());
-    broker.decide(image(ID, metadata::Partition { partition_epoch: 1, ..state(&[2, 1], 1) })).await;
+    broker
+        .apply_incremental_update(image(
+            ID,
+            metadata::Partition { partition_epoch: 1, ..partition_state(&[2, 1], 1) },
+        ))
+        .await;
     assert!(!log.join(marker).exists());
 }
 
 #[tokio::test]
 async fn the_replica_of_a_replaced_disk_is_copied_at_once() {
     let root = tempdir().unwrap();
-    Broker::filled(root.path(), &[1, 2]).await;
-    assert_eq!(Broker::start(root.path(), &[3, 2], out_of_sync(1)).await.ends(), (0, 0));
+    Broker::start_with_records(root.path(), &[1, 2]).await;
+    assert_eq!(
+        Broker::start(root.path(), &[3, 2], out_of_sync_image(1))
+            .await
+            .high_watermark_and_log_end(),
+        (0, 0)
+    );
 }
 
 #[tokio::test]
 async fn a_copy_on_a_full_disk_is_deleted_once_its_leader_cannot_add_it_to_the_isr() {
     let root = tempdir().unwrap();
-    Broker::filled(root.path(), &[1, 2]).await;
-    let mut broker = Broker::start(root.path(), &[2], out_of_sync(1)).await;
-    broker.receive_size(1_000).await;
+    Broker::start_with_records(root.path(), &[1, 2]).await;
+    let mut broker = Broker::start(root.path(), &[2], out_of_sync_image(1)).await;
+    broker.receive_leader_size(1_000).await;
     broker.replicate(1, 5);
-    broker.fill(0);
+    broker.report_disk_full(0);
     let view = ClusterView { image: Arc::new(broker.image.clone()), is_confirmed: false };
-    assert!(broker.replicas.drop_copies(0, &view).await.is_empty(), "it has caught up");
-    let mut read_only = metadata::Partition { isr: [2][..].into(), ..state(&[2, 1], 1) };
+    assert!(broker.replicas.drop_repair_copies(0, &view).await.is_empty(), "it has caught up");
+    let mut read_only = metadata::Partition { isr: [2][..].into(), ..partition_state(&[2, 1], 1) };
     read_only.states = read_only.states.with(1, metadata::ReplicaState::ReadOnly);
     for (is_confirmed, limit) in [(false, None), (true, Some(i64::MAX))] {
         let view = ClusterView { image: Arc::new(image(ID, read_only.clone())), is_confirmed };
-        assert_eq!(view.drop_limit(1, &broker.partition()), limit);
+        assert_eq!(view.droppable_below_offset(1, &broker.partition()), limit);
     }
 
     broker.partition().append_fetched(1, Default::default(), true, 10, 0, 0).unwrap();
-    let in_sync = ClusterView { image: Arc::new(orders(1)), is_confirmed: true };
-    assert!(broker.replicas.drop_copies(0, &in_sync).await.is_empty());
-    assert_eq!(broker.replicas.drop_copies(0, &view).await.len(), 1);
+    let in_sync = ClusterView { image: Arc::new(in_sync_image(1)), is_confirmed: true };
+    assert!(broker.replicas.drop_repair_copies(0, &in_sync).await.is_empty());
+    assert_eq!(broker.replicas.drop_repair_copies(0, &view).await.len(), 1);
     assert!(!root.path().join("2/orders-0").exists());
     assert!(broker.replicas.offline()[0].error.contains("ran out of space"));
-    let broker = Broker::start(root.path(), &[2], out_of_sync(1)).await;
+    let broker = Broker::start(root.path(), &[2], out_of_sync_image(1)).await;
     assert_eq!(broker.replicas.offline().len(), 1);
 }
 
@@ -477,8 +523,8 @@ async fn a_full_directory_gets_no_new_replicas_and_does_not_affect_the_others() 
     let root = tempdir().unwrap();
     let mut broker = Broker::start(root.path(), &[1, 2], ClusterImage::default()).await;
     broker.replicas.logs().health().set_per_directory(true);
-    broker.fill(0);
-    broker.decide(orders(0)).await;
+    broker.report_disk_full(0);
+    broker.apply_incremental_update(in_sync_image(0)).await;
     broker.replicate(0, 10);
     assert!(root.path().join("2/orders-0").is_dir());
     assert!(matches!(broker.replicas.moves().request((ID, 0), 0), Err(MoveError::Full)));
@@ -487,13 +533,13 @@ async fn a_full_directory_gets_no_new_replicas_and_does_not_affect_the_others() 
 #[tokio::test]
 async fn a_follower_stays_halted_while_its_records_do_not_fit_into_a_stray() {
     let root = tempdir().unwrap();
-    let mut broker = Broker::filled(root.path(), &[1]).await;
-    broker.decide(orders(1)).await;
+    let mut broker = Broker::start_with_records(root.path(), &[1]).await;
+    broker.apply_incremental_update(in_sync_image(1)).await;
     broker.partition().truncate_diverging(1, 0, 4, 0).unwrap_err();
     FREE_BYTES.set(100);
     let error = broker.commands().resume((ID, 0)).unwrap_err().to_string();
     assert!(error.contains("can spare only 100 bytes"), "{error}");
-    assert_eq!((broker.ends(), broker.strays()), ((10, 10), Vec::new()));
+    assert_eq!((broker.high_watermark_and_log_end(), broker.strays()), ((10, 10), Vec::new()));
     FREE_BYTES.set(9_000);
     broker.commands().resume((ID, 0)).unwrap();
 }
@@ -501,22 +547,25 @@ async fn a_follower_stays_halted_while_its_records_do_not_fit_into_a_stray() {
 #[tokio::test]
 async fn the_replica_of_a_failed_directory_is_copied_once_the_controller_has_it_as_offline() {
     let root = tempdir().unwrap();
-    let mut broker = Broker::filled(root.path(), &[1, 2]).await;
+    let mut broker = Broker::start_with_records(root.path(), &[1, 2]).await;
     broker.replicas.logs().health().set_per_directory(true);
     broker.replicas.disks().fail_at(&root.path().join("1/orders-0"), &"I/O error");
     // This metadata image may be outdated, so the replica must not be re-replicated until the
     // controller has marked it as offline.
-    broker.decide(out_of_sync(1)).await;
-    broker.receive_size(1_000).await;
+    broker.apply_incremental_update(out_of_sync_image(1)).await;
+    broker.receive_leader_size(1_000).await;
     assert!(broker.replicas.offline()[0].error.contains("has failed"));
 
-    broker.replicas.logs().directories().confirm((ID, 0));
-    broker.decide(out_of_sync(2)).await;
-    broker.receive_size(1_000).await;
+    broker.replicas.logs().directories().confirm_offline((ID, 0));
+    broker.apply_incremental_update(out_of_sync_image(2)).await;
+    broker.receive_leader_size(1_000).await;
     broker.replicate(2, 4);
     broker.replicas.close(7);
     let is_clean = |name: &str| root.path().join(name).join(".kafka_cleanshutdown").exists();
     assert_eq!((is_clean("1"), is_clean("2")), (false, true));
-    let broker = Broker::start(root.path(), &[1, 2], out_of_sync(2)).await;
-    assert_eq!((broker.ends().1, broker.strays()[0].0), (4, Reason::Superseded));
+    let broker = Broker::start(root.path(), &[1, 2], out_of_sync_image(2)).await;
+    assert_eq!(
+        (broker.high_watermark_and_log_end().1, broker.strays()[0].0),
+        (4, Reason::Superseded)
+    );
 }

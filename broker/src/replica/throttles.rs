@@ -35,11 +35,11 @@ pub struct Throttles {
 #[derive(Default)]
 pub struct ReplicationThrottle {
     /// The replicas that are throttled, or `None` if there are none.
-    scope: ArcSwapOption<Scope>,
+    scope: ArcSwapOption<ThrottleScope>,
     used: TokenBuckets<()>,
 }
 
-struct Scope {
+struct ThrottleScope {
     limit: Limit,
     /// The throttled partitions of each topic. `None` means all of the topic's partitions.
     topics: BTreeMap<Arc<str>, Option<BTreeSet<i32>>>,
@@ -55,27 +55,27 @@ impl Throttles {
             heals && image.partitions_on(me).any(|it| it.adding_replicas.contains(&me));
         let leader = ("leader", setting!("leader.replication.throttled.rate"));
         let follower = ("follower", setting!("follower.replication.throttled.rate"));
-        self.leader.scope.store(Scope::of(settings, image, leader, false).map(Arc::new));
+        self.leader.scope.store(ThrottleScope::of(settings, image, leader, false).map(Arc::new));
         self.follower
             .scope
-            .store(Scope::of(settings, image, follower, covers_adding).map(Arc::new));
+            .store(ThrottleScope::of(settings, image, follower, covers_adding).map(Arc::new));
     }
 
-    pub fn is_healing_enabled(&self) -> bool {
+    pub fn is_self_healing_enabled(&self) -> bool {
         self.is_healing_enabled.load(Relaxed)
     }
 
     /// Whether `records` may require the throttles to be reconfigured. With self-healing (automatic
     /// reassignment) enabled, the follower throttle turns on with the first reassignment to this
     /// broker, and off when the last one completes.
-    pub(super) fn depends_on(&self, records: &[Record], me: BrokerId) -> bool {
+    pub(super) fn is_affected_by(&self, records: &[Record], me: BrokerId) -> bool {
         let adds =
             |it: &Record| matches!(it, Record::Partition(it) if it.adding_replicas.contains(&me));
-        self.is_healing_enabled() && (self.follower.is_set() || records.iter().any(adds))
+        self.is_self_healing_enabled() && (self.follower.is_set() || records.iter().any(adds))
     }
 }
 
-impl Scope {
+impl ThrottleScope {
     fn of(
         settings: &DynamicSettings,
         image: &ClusterImage,
@@ -187,7 +187,7 @@ mod tests {
 
     use super::*;
 
-    fn configured(rate: &str, replicas: &str) -> (Throttles, ClusterImage) {
+    fn configured_throttles(rate: &str, replicas: &str) -> (Throttles, ClusterImage) {
         let text = format!("node.id=1\nleader.replication.throttled.rate={rate}");
         let settings = config::Settings::from_text(&text, "test", &[]).unwrap();
         let settings = settings.with_dynamic(&Default::default(), &Default::default());
@@ -207,7 +207,7 @@ mod tests {
     #[test]
     fn only_listed_replicas_outside_the_isr_are_throttled() {
         let throttled = |rate, replicas, follower| {
-            let (throttles, image) = configured(rate, replicas);
+            let (throttles, image) = configured_throttles(rate, replicas);
             assert!(!throttles.follower.is_set());
             let id = |index| TopicPartition::new("orders", index);
             [0, 1].map(|index| throttles.leader.applies(&image, &id(index), follower))
@@ -220,11 +220,11 @@ mod tests {
     }
 
     #[test]
-    fn healing_throttles_a_replica_while_it_is_being_added() {
+    fn self_healing_throttles_a_replica_while_it_is_being_added() {
         let text = "node.id=3\njanus.healing.enable=true\njanus.healing.throttled.rate=1000";
         let settings = config::Settings::from_text(text, "test", &[]).unwrap();
         let settings = settings.with_dynamic(&Default::default(), &Default::default());
-        let (throttles, mut image) = configured("1000", "");
+        let (throttles, mut image) = configured_throttles("1000", "");
         throttles.configure(&settings, &image);
         let id = |index| TopicPartition::new("orders", index);
         for (adding, allowance) in [(vec![3], 100), (vec![], usize::MAX)] {
@@ -234,7 +234,7 @@ mod tests {
                 ..(*image.partitions[&id(0)]).clone()
             })];
             image.apply(&records[0]);
-            assert!(throttles.depends_on(&records, 3));
+            assert!(throttles.is_affected_by(&records, 3));
             throttles.configure(&settings, &image);
             assert_eq!([0, 1].map(|it| throttles.follower.applies(&image, &id(it), 3)), expected);
             assert_eq!(throttles.follower.allowance(), Ok(allowance));
@@ -243,7 +243,7 @@ mod tests {
 
     #[test]
     fn a_read_beyond_the_rate_delays_the_next_one() {
-        let (throttles, _) = configured("1000", "*");
+        let (throttles, _) = configured_throttles("1000", "*");
         assert_eq!(throttles.leader.allowance(), Ok(100));
         throttles.leader.record(1_000_000);
         assert_eq!(throttles.leader.allowance(), Err(DELAY_MAX));

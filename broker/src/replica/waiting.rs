@@ -11,7 +11,7 @@ use super::ReplicaError;
 /// A delayed produce request, which completes when each of its partitions is replicated or has
 /// failed.
 #[derive(Debug)]
-pub struct Completion {
+pub struct ProduceCompletion {
     /// The number of partitions that the produce request still waits for, plus one until all of its
     /// appends have been started.
     open: AtomicUsize,
@@ -19,9 +19,9 @@ pub struct Completion {
     done: Notify,
 }
 
-impl Completion {
+impl ProduceCompletion {
     /// Creates a completion for `slots` partitions. It waits for one outcome per call of
-    /// [`Completion::expect`].
+    /// [`ProduceCompletion::expect_partition`].
     pub fn new(slots: usize) -> Arc<Self> {
         Arc::new(Self {
             // Start at 1, so that the request cannot complete before all its appends are done.
@@ -31,15 +31,14 @@ impl Completion {
         })
     }
 
-    /// Counts one more partition to wait for.
-    pub fn expect(&self) {
+    pub fn expect_partition(&self) {
         self.open.fetch_add(1, Ordering::AcqRel);
     }
 
     /// Records the result of the partition at index `slot`. Call it once for each partition counted
-    /// by [`Completion::expect`]. Also call it once with `None` after the last `expect`, to signal
+    /// by [`ProduceCompletion::expect_partition`]. Also call it once with `None` after the last `expect`, to signal
     /// that no more partitions will be added.
-    pub fn settle(&self, slot: Option<usize>, outcome: Result<(), ReplicaError>) {
+    pub fn complete_slot(&self, slot: Option<usize>, outcome: Result<(), ReplicaError>) {
         if let Some(slot) = slot {
             locks::strict::lock(&self.outcomes)[slot] = Some(outcome);
         }
@@ -62,13 +61,13 @@ impl Completion {
 
 /// Wakes one reader (a fetch session or a long poll), and records which of its partitions changed.
 #[derive(Debug, Default)]
-pub struct Signal {
+pub struct ReaderSignal {
     moved: Mutex<Vec<u32>>,
     notify: Notify,
 }
 
-impl Signal {
-    pub(super) fn mark(&self, index: u32) {
+impl ReaderSignal {
+    pub(super) fn mark_changed(&self, index: u32) {
         locks::strict::lock(&self.moved).push(index);
     }
 
@@ -77,7 +76,7 @@ impl Signal {
     }
 
     /// Returns the indexes of the partitions that changed since the last call.
-    pub fn take(&self) -> Vec<u32> {
+    pub fn take_changed(&self) -> Vec<u32> {
         std::mem::take(&mut *locks::strict::lock(&self.moved))
     }
 

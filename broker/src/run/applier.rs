@@ -11,25 +11,25 @@ use super::config_warnings::ConfigWarnings;
 use crate::broker::Broker;
 use crate::clock::monotonic_ms;
 use crate::control::Update;
-use crate::logs::Evidence;
+use crate::logs::DeletionEvidence;
 use crate::replica::{dynamic_settings, watch_halted};
 use crate::sizing;
 
-pub(super) struct Applier {
+pub(super) struct MetadataApplier {
     pub(super) broker: Arc<Broker>,
 }
 
-impl Applier {
+impl MetadataApplier {
     pub(super) async fn run(self, mut updates: mpsc::Receiver<Update>) {
         let (mut first, mut warnings) = (true, ConfigWarnings::default());
         let mut logged_sizes = String::new();
         loop {
             let update = tokio::select! {
                 update = updates.recv() => update,
-                () = self.broker.replicas.offline_retry_due() => {
+                () = self.broker.replicas.wait_for_offline_retry() => {
                     let image = self.broker.image();
                     let states = self.broker.replicas.apply(&image, &[]).await;
-                    self.broker.replicas.published(&image, states);
+                    self.broker.replicas.on_image_published(&image, states);
                     continue;
                 }
             };
@@ -37,7 +37,10 @@ impl Applier {
             // Remove the clean shutdown markers only now that the controller has accepted this
             // broker. Otherwise a rejected startup would look like a crash to the next one.
             let directories = self.broker.replicas.logs().directories();
-            if first && let Err(error) = directories.iter().try_for_each(|it| it.begin()) {
+            if first
+                && let Err(error) =
+                    directories.iter().try_for_each(|it| it.remove_clean_shutdown_marker())
+            {
                 return tracing::error!("cannot remove the clean shutdown marker: {error}");
             }
             let (settings, image) = (&self.broker.settings, &update.published.image);
@@ -54,7 +57,7 @@ impl Applier {
             }
             self.apply(update).await;
             if std::mem::take(&mut first) {
-                self.recovered();
+                self.complete_recovery();
             }
         }
     }
@@ -62,11 +65,11 @@ impl Applier {
     async fn apply(&self, Update { published, records, incremental, deletion_proofs }: Update) {
         let broker = &self.broker;
         let known = broker.image();
-        let evidence = Evidence {
+        let evidence = DeletionEvidence {
             continues: incremental.then_some(&*known),
             deletion_proofs: &deletion_proofs,
         };
-        broker.replicas.logs().disposer().learn(&published.image, &records, &evidence);
+        broker.replicas.logs().disposer().record_evidence(&published.image, &records, &evidence);
         let position = Position { epoch: published.epoch.into(), offset: published.offset };
         let applied = super::changes::trace(broker, &known, &records, position);
         let states = broker.replicas.apply(&published.image, &records).await;
@@ -86,7 +89,7 @@ impl Applier {
         }
         broker.membership.images.publish(published);
         applied.into_iter().for_each(recorder::record);
-        broker.replicas.published(&broker.image(), states);
+        broker.replicas.on_image_published(&broker.image(), states);
         if records.iter().any(|record| matches!(record, Record::TopicRemoved(_))) {
             broker.groups.topics_deleted();
         } else if records.iter().any(|record| {
@@ -119,9 +122,9 @@ impl Applier {
     }
 
     /// Completes log recovery. From now on the broker may serve, as long as its disks are writable.
-    fn recovered(&self) {
+    fn complete_recovery(&self) {
         let (image, replicas) = (self.broker.image(), &self.broker.replicas);
-        replicas.recovered(&image);
+        replicas.complete_recovery(&image);
         let (count, topics) = (replicas.all().len(), image.topics.len());
         tracing::info!("recovered: {count} replicas of {topics} topics");
         recorder::record(Event::LogsRecovered { replicas: count });

@@ -5,21 +5,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::{Listeners, Setting, Settings, setting};
-use grpc::auth::{Credentials, Guard, Role};
+use grpc::auth::{AuthGuard, Credentials, Role};
 use metadata::Uuid;
 use metadata::features::Build;
-use partition_log::{Host, Shared};
+use partition_log::{Host, SharedLogResources};
 use startup::Security;
 use tokio::sync::mpsc;
 
 use super::storage::{Storage, stored_metadata};
-use super::{RunError, configuration};
+use super::{RunError, config_error};
 use crate::broker::{Broker, Options};
 use crate::control::{
     Controllers, Membership, MetadataCheckpoint, Registration, Session, SessionOptions, Update,
 };
 use crate::groups::Groups;
-use crate::limits::{Descriptors, ISR_QUEUE};
+use crate::limits::{FileDescriptorBudget, ISR_QUEUE};
 use crate::logs::{Directories, LogDirectory, LogManager, LogManagerOptions};
 use crate::memory::Memory;
 use crate::metrics::Metrics;
@@ -27,22 +27,22 @@ use crate::network::Network;
 use crate::peer::{PeerOptions, PeerSecurity};
 use crate::producer_ids::ProducerIds;
 use crate::replica::{
-    Cleaner, Contacts, CopySizes, FetchSessions, FetcherOptions, Fetchers, IsrChanges, IsrOptions,
-    LeadershipChange, Maintenance, MaintenanceOptions, Repairer, Replicas, ReplicasOptions,
-    Scrubber,
+    Cleaner, FetchSessions, FetcherOptions, Fetchers, FollowerFetchTimes, IsrManager, IsrOptions,
+    LeaderSizeFetcher, LeadershipChange, Maintenance, MaintenanceOptions, Repairer, Replicas,
+    ReplicasOptions, Scrubber,
 };
 use crate::self_fencing::SelfFencing;
 use crate::transactions::{self, Transactions};
 
 /// A broker and its background tasks, which have not been started.
-pub(super) struct Assembly {
+pub(super) struct BrokerComponents {
     pub(super) broker: Arc<Broker>,
     pub(super) session: Session,
     pub(super) checkpoint: MetadataCheckpoint,
     pub(super) updates: mpsc::Receiver<Update>,
     pub(super) leaderships: mpsc::UnboundedReceiver<LeadershipChange>,
-    pub(super) isr_changes: IsrChanges,
-    pub(super) copy_sizes: CopySizes,
+    pub(super) isr_changes: IsrManager,
+    pub(super) copy_sizes: LeaderSizeFetcher,
     pub(super) maintenance: Maintenance,
     pub(super) cleaner: Cleaner,
     pub(super) repairer: Repairer,
@@ -59,21 +59,21 @@ pub(super) fn assemble(
     advertised: Vec<metadata::Listener>,
     storage: &mut Storage,
     host: Host,
-) -> Result<Assembly, RunError> {
+) -> Result<BrokerComponents, RunError> {
     let settings = Arc::new(settings);
     let me = settings.node_id();
     let cluster_id: Arc<str> = storage.cluster_id.to_string().into();
     let network = Network::new(settings.clone(), listeners.clone(), security.clone())
-        .map_err(configuration)?;
+        .map_err(config_error)?;
     let secret = &security.secret;
-    let guard = Guard::new(secret.clone(), &cluster_id).only(Role::Broker);
+    let guard = AuthGuard::new(secret.clone(), &cluster_id).restrict_to(Role::Broker);
     let credentials = Credentials::new(secret.as_ref(), &cluster_id, Role::Broker, me)
         .with_tls(security.controllers.connector.clone());
     let peer_security = Arc::new(PeerSecurity {
         credentials: credentials.clone(),
         tls: security.inter_broker_tls.clone(),
         has_sasl: listeners
-            .named(&listeners.inter_broker)
+            .find_by_name(&listeners.inter_broker)
             .is_some_and(|it| it.security_protocol.has_sasl()),
         login: security.inter_broker_login.clone(),
         log: Default::default(),
@@ -98,11 +98,11 @@ pub(super) fn assemble(
             credentials,
             registration,
             registration_timeout_ms: settings
-                .get(setting!("initial.broker.registration.timeout.ms").long()),
+                .get(setting!("initial.broker.registration.timeout.ms").widen_to_i64()),
             offers: Default::default(),
             usage_requests: Default::default(),
         },
-        Controllers::new(controllers(&settings), settings.peer_addresses()),
+        Controllers::new(controller_addresses(&settings), settings.peer_addresses()),
         lease_addresses,
         lease_security,
         received,
@@ -124,7 +124,7 @@ pub(super) fn assemble(
         isr_checks.clone(),
         leadership_changes,
     ));
-    let contacts = Arc::<Contacts>::default();
+    let contacts = Arc::<FollowerFetchTimes>::default();
     let self_fencing = SelfFencing::new(&settings, membership.clone(), contacts.clone());
     let groups =
         Groups::new(&settings, membership.images.clone(), self_fencing.clone(), isr_checks.clone());
@@ -159,17 +159,17 @@ pub(super) fn assemble(
         metrics,
         memory: Memory::new(
             usize::try_from(settings.get(setting!("queued.max.request.bytes"))).ok(),
-            bytes(&settings, setting!("janus.queued.max.response.bytes")),
+            bytes_setting(&settings, setting!("janus.queued.max.response.bytes")),
         ),
         settings,
     });
     let settings = &broker.settings;
-    Ok(Assembly {
+    Ok(BrokerComponents {
         session,
         checkpoint,
         updates,
         leaderships,
-        copy_sizes: CopySizes {
+        copy_sizes: LeaderSizeFetcher {
             replicas: broker.replicas.clone(),
             peer: peer.clone(),
             images: broker.membership.images.clone(),
@@ -188,7 +188,7 @@ pub(super) fn assemble(
             metrics: broker.metrics.clone(),
         },
         peer,
-        isr_changes: IsrChanges {
+        isr_changes: IsrManager {
             options: IsrOptions {
                 me,
                 lag_max_ms: settings.get(setting!("replica.lag.time.max.ms")),
@@ -204,16 +204,22 @@ pub(super) fn assemble(
         },
         maintenance: Maintenance {
             options: MaintenanceOptions {
-                checkpoint_interval: interval(
+                checkpoint_interval: interval_setting(
                     settings,
-                    setting!("log.flush.offset.checkpoint.interval.ms").long(),
+                    setting!("log.flush.offset.checkpoint.interval.ms").widen_to_i64(),
                 )
-                .min(interval(
+                .min(interval_setting(
                     settings,
-                    setting!("log.flush.start.offset.checkpoint.interval.ms").long(),
+                    setting!("log.flush.start.offset.checkpoint.interval.ms").widen_to_i64(),
                 ))
-                .min(interval(settings, setting!("replica.high.watermark.checkpoint.interval.ms"))),
-                retention_interval: interval(settings, setting!("log.retention.check.interval.ms")),
+                .min(interval_setting(
+                    settings,
+                    setting!("replica.high.watermark.checkpoint.interval.ms"),
+                )),
+                retention_interval: interval_setting(
+                    settings,
+                    setting!("log.retention.check.interval.ms"),
+                ),
                 rest_ms: settings.get(setting!("janus.log.rest.ms")),
             },
             replicas: broker.replicas.clone(),
@@ -235,11 +241,15 @@ fn log_manager(
     last_store: Option<Uuid>,
     host: Host,
 ) -> LogManager {
-    let tail_bytes = bytes(settings, setting!("janus.log.tail.cache.bytes"));
+    let tail_bytes = bytes_setting(settings, setting!("janus.log.tail.cache.bytes"));
     let options = LogManagerOptions {
         me: settings.node_id(),
         last_store,
-        shared: Shared::on_host(host, tail_bytes, Descriptors::of_process().segment_files),
+        shared: SharedLogResources::on_host(
+            host,
+            tail_bytes,
+            FileDescriptorBudget::of_process().segment_files,
+        ),
         threads_per_directory: settings.get(setting!("num.recovery.threads.per.data.dir")).max(1)
             as usize,
     };
@@ -264,17 +274,17 @@ fn fetcher_options(
     }
 }
 
-fn bytes(settings: &Settings, key: Setting<i64>) -> usize {
+fn bytes_setting(settings: &Settings, key: Setting<i64>) -> usize {
     usize::try_from(settings.get(key)).unwrap_or(usize::MAX)
 }
 
-fn interval(settings: &Settings, key: Setting<i64>) -> Duration {
+fn interval_setting(settings: &Settings, key: Setting<i64>) -> Duration {
     Duration::from_millis(settings.get(key).max(1) as u64)
 }
 
 /// The host:port of every controller, from either of Kafka's two keys. `janus.peer.address.map`
 /// overrides the addresses of voters by id. Bootstrap servers have no id and are used as given.
-fn controllers(settings: &Settings) -> Vec<String> {
+fn controller_addresses(settings: &Settings) -> Vec<String> {
     let bootstrap = settings.get(setting!("controller.quorum.bootstrap.servers"));
     let (voters, addresses) = (settings.voters(), settings.peer_addresses());
     let voters =

@@ -53,7 +53,7 @@ fn trace_partition(
     });
     if before.leader != after.leader || before.isr != after.isr {
         let may_unblock = after.may_unblock(&before, min_isr);
-        let partition = replica.recorded_id();
+        let partition = replica.flight_recorder_id();
         record(Event::PartitionChanged { partition, position, before, after, min_isr });
         if may_unblock {
             replica.begin_trace();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use config::{Settings, Usage};
+use config::{Settings, Support};
 use metadata::{ClusterImage, ConfigResource, Record};
 
 use crate::replica::dynamic_settings;
@@ -39,7 +39,7 @@ impl ConfigWarnings {
             };
             for key in keys {
                 let is_set = config.values.contains_key(key.name);
-                if is_set && key.usage == Usage::Unused && self.unused_keys.insert(key.name) {
+                if is_set && key.usage == Support::Unused && self.unused_keys.insert(key.name) {
                     let (kind, name) = subject;
                     warnings
                         .push(format!("{kind} {name:?}: '{}' has no effect in Janus", key.name));

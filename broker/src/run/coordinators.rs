@@ -25,7 +25,7 @@ pub(super) async fn run(
             change = changes.recv() => {
                 let Some(change) = change else { return };
                 match &*change.id.topic {
-                    OFFSETS_TOPIC => broker.groups.follow(change),
+                    OFFSETS_TOPIC => broker.groups.on_leadership_change(change),
                     TRANSACTION_STATE_TOPIC => drop(deferred.insert(change.id.partition, change)),
                     _ => {}
                 }
@@ -35,7 +35,7 @@ pub(super) async fn run(
         while is_enabled(&broker.image())
             && let Some((_, change)) = deferred.pop_first()
         {
-            broker.transactions.shards.follow(change);
+            broker.transactions.shards.on_leadership_change(change);
         }
     }
 }

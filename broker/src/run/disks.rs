@@ -4,15 +4,16 @@
 use std::sync::Arc;
 
 use crate::blocking;
-use crate::control::{Intent, Membership, MetadataCheckpoint};
+use crate::control::{Membership, MetadataCheckpoint, RequestedState};
 use crate::logs::DiskStatus;
-use crate::replica::{FailureMonitor, Replicas, SpaceMonitor, StateReporter};
+use crate::replica::{DirectoryFailureMonitor, Replicas, SpaceMonitor, StateReporter};
 
 /// Monitors the log directories and reports their health to the controller, until the task is
 /// dropped. Start it after log recovery.
 pub(super) async fn run(replicas: Arc<Replicas>, membership: Membership) {
     tokio::spawn(
-        FailureMonitor { replicas: replicas.clone(), membership: membership.clone() }.run(),
+        DirectoryFailureMonitor { replicas: replicas.clone(), membership: membership.clone() }
+            .run(),
     );
     let monitor = SpaceMonitor { replicas: replicas.clone(), membership: membership.clone() };
     monitor.start().await;
@@ -20,13 +21,13 @@ pub(super) async fn run(replicas: Arc<Replicas>, membership: Membership) {
     // Report the offline replicas before asking to be unfenced. Otherwise the controller could
     // elect an offline replica as leader.
     let mut reporter = StateReporter::new(&replicas, membership.clone());
-    reporter.catch_up().await;
+    reporter.report_all().await;
     tokio::spawn(reporter.run());
     let mut status = replicas.logs().health().subscribe();
     loop {
-        let wanted = intent(&status.borrow_and_update());
+        let wanted = requested_state(&status.borrow_and_update());
         membership.intent.send_if_modified(|it| {
-            *it != Intent::ShutDown && std::mem::replace(it, wanted) != wanted
+            *it != RequestedState::ShutDown && std::mem::replace(it, wanted) != wanted
         });
         if status.changed().await.is_err() {
             return;
@@ -35,23 +36,26 @@ pub(super) async fn run(replicas: Arc<Replicas>, membership: Membership) {
 }
 
 /// Stops writing the metadata checkpoint to directories that fail. Runs until the task is dropped.
-pub(super) async fn spare_failed(replicas: Arc<Replicas>, checkpoint: MetadataCheckpoint) {
+pub(super) async fn stop_checkpoints_in_failed_dirs(
+    replicas: Arc<Replicas>,
+    checkpoint: MetadataCheckpoint,
+) {
     let directories = replicas.logs().directories();
     let mut status = directories.health().subscribe();
     while status.changed().await.is_ok() {
         let (checkpoint, offline) = (checkpoint.clone(), directories.offline());
         if !offline.is_empty() {
-            blocking::run(move || checkpoint.leave_out(&offline)).await.ok();
+            blocking::run(move || checkpoint.exclude_directories(&offline)).await.ok();
         }
     }
 }
 
-fn intent(status: &DiskStatus) -> Intent {
+fn requested_state(status: &DiskStatus) -> RequestedState {
     if status.has_failed() {
-        Intent::StayFenced
+        RequestedState::StayFenced
     } else if status.is_read_only() {
-        Intent::ReadOnly
+        RequestedState::ReadOnly
     } else {
-        Intent::Serve
+        RequestedState::Serve
     }
 }

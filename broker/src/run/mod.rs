@@ -18,20 +18,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::directory::DirectoryError;
-use config::{Role, Server, setting};
+use config::{Role, ServerConfig, setting};
 use metadata::features::Build;
 use partition_log::Host;
 use startup::Security;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 
-use self::applier::Applier;
-use self::assembly::{Assembly, assemble};
+use self::applier::MetadataApplier;
+use self::assembly::{BrokerComponents, assemble};
 use self::ports::Ports;
 use self::storage::Storage;
 use crate::blocking::{self, DedicatedThread};
 use crate::broker::Broker;
-use crate::control::{Intent, SessionError};
+use crate::control::{RequestedState, SessionError};
 use crate::observer::Observer;
 use crate::server;
 
@@ -55,18 +55,18 @@ pub enum RunError {
     DirectoryFailed { offline: Vec<PathBuf>, reason: String },
 }
 
-fn configuration(error: impl std::fmt::Display) -> RunError {
+fn config_error(error: impl std::fmt::Display) -> RunError {
     RunError::Configuration(error.to_string())
 }
 
-fn failed(error: impl std::fmt::Display) -> RunError {
+fn fatal_error(error: impl std::fmt::Display) -> RunError {
     RunError::Failed(error.to_string())
 }
 
 /// Runs the broker until `stop` resolves. `offline` lists log directories that have failed and must
 /// not be used.
 pub async fn run(
-    config: Server,
+    config: ServerConfig,
     build: Build,
     offline: Vec<PathBuf>,
     host: Host,
@@ -75,15 +75,15 @@ pub async fn run(
     recorder::record(recorder::Event::Started);
     tracing::info!("starting broker {}, version {build}", config.settings.node_id());
     config.settings.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
-    let security = Security::load(Role::Broker, &config).map_err(configuration)?;
-    let Server { settings, listeners } = config;
+    let security = Security::load(Role::Broker, &config).map_err(config_error)?;
+    let ServerConfig { settings, listeners } = config;
     let mut storage = Storage::open(&settings, offline, host)?;
     let ports = Ports::bind(&settings, &listeners).await?;
     let assembly =
         assemble(settings, build, &listeners, &security, ports.advertised, &mut storage, host)?;
-    let Assembly { broker, session, updates, leaderships, .. } = assembly;
+    let BrokerComponents { broker, session, updates, leaderships, .. } = assembly;
 
-    tokio::spawn(reporter::offer_metadata(
+    tokio::spawn(reporter::serve_metadata_copy_requests(
         broker.clone(),
         assembly.checkpoint.clone(),
         session.options.offers.subscribe(),
@@ -92,12 +92,12 @@ pub async fn run(
     tokio::spawn(reporter::report_log_ends(broker.clone(), assembly.checkpoint.clone()));
     // Heartbeats and leases get their own thread, so they continue while others wait for a disk.
     let membership = DedicatedThread::new("membership")
-        .map_err(|error| failed(format!("start the membership thread: {error}")))?;
+        .map_err(|error| fatal_error(format!("start the membership thread: {error}")))?;
     let session = membership.spawn(session.run());
     // The applier blocks on the disk to open, create and remove logs. It gets its own thread, so
     // that it does not stall client requests.
-    blocking::on_own_thread("metadata", Applier { broker: broker.clone() }.run(updates))
-        .map_err(|error| failed(format!("start the metadata thread: {error}")))?;
+    blocking::on_own_thread("metadata", MetadataApplier { broker: broker.clone() }.run(updates))
+        .map_err(|error| fatal_error(format!("start the metadata thread: {error}")))?;
     tokio::spawn(coordinators::run(broker.clone(), leaderships));
     tokio::spawn(assembly.isr_changes.run());
     tokio::spawn(assembly.copy_sizes.run());
@@ -110,7 +110,10 @@ pub async fn run(
     log_tasks.spawn(assembly.repairer.run());
     log_tasks.spawn(assembly.scrubber.run());
     tokio::spawn(assembly.checkpoint.clone().run(broker.membership.images.clone()));
-    tokio::spawn(disks::spare_failed(broker.replicas.clone(), assembly.checkpoint.clone()));
+    tokio::spawn(disks::stop_checkpoints_in_failed_dirs(
+        broker.replicas.clone(),
+        assembly.checkpoint.clone(),
+    ));
     let observer = Arc::new(Observer::new(broker.clone()));
     for listener in ports.metrics {
         tokio::spawn(telemetry::serve(security.metrics_endpoint(listener), observer.clone()));
@@ -122,26 +125,26 @@ pub async fn run(
         () = stop => {}
         ended = session => return Err(match ended {
             Ok(Err(SessionError::ForeignCluster(reason))) => {
-                storage::foreign_cluster(&storage.locks, &reason)
+                storage::wrong_cluster_error(&storage.locks, &reason)
             }
             Ok(Err(error @ SessionError::Rejected(_))) => {
                 tracing::error!("{error}");
-                configuration(error)
+                config_error(error)
             }
-            Ok(Ok(())) => failed("the metadata thread exited"),
-            Err(error) => failed(format!("the controller session failed: {error}")),
+            Ok(Ok(())) => fatal_error("the metadata thread exited"),
+            Err(error) => fatal_error(format!("the controller session failed: {error}")),
         }),
         // Skip the clean shutdown, so that the next start recovers the logs.
-        (path, error) = broker.replicas.logs().health().failed() => {
+        (path, error) = broker.replicas.logs().health().wait_for_fatal_failure() => {
             let reason = format!("{error}; repair the disk and restart this broker");
-            return Err(disk_failed(&broker, Some(&path), reason).await);
+            return Err(handle_disk_failure(&broker, Some(&path), reason).await);
         }
-        error = storage.replaced(broker.replicas.logs().health().clone()) => {
+        error = storage.watch_for_replaced_directory(broker.replicas.logs().health().clone()) => {
             let path = match &error {
                 DirectoryError::Replaced { path } => Some(path.as_path()),
                 _ => None,
             };
-            return Err(disk_failed(&broker, path, error.to_string()).await);
+            return Err(handle_disk_failure(&broker, path, error.to_string()).await);
         }
     }
     controlled_shutdown(&broker).await;
@@ -155,10 +158,10 @@ pub async fn run(
 
 /// Returns the error for a disk failure at `path`. If one of several log directories has failed, it
 /// first waits for this broker to be fenced.
-async fn disk_failed(broker: &Broker, path: Option<&Path>, reason: String) -> RunError {
+async fn handle_disk_failure(broker: &Broker, path: Option<&Path>, reason: String) -> RunError {
     let directories = broker.replicas.logs().directories();
     let health = directories.health();
-    let has_other = |at: &usize| directories.working().any(|(other, _)| other != *at);
+    let has_other = |at: &usize| directories.healthy().any(|(other, _)| other != *at);
     let Some(at) = path.and_then(|it| health.containing(it)).filter(has_other) else {
         return RunError::Failed(reason);
     };
@@ -182,7 +185,7 @@ async fn controlled_shutdown(broker: &Broker) {
         return;
     }
     tracing::info!("controlled shutdown");
-    broker.membership.intent.send_replace(Intent::ShutDown);
+    broker.membership.intent.send_replace(RequestedState::ShutDown);
     let mut granted = broker.membership.may_shutdown.clone();
     if tokio::time::timeout(CONTROLLED_SHUTDOWN_TIMEOUT, granted.wait_for(|it| *it)).await.is_err()
     {
@@ -196,7 +199,7 @@ async fn controlled_shutdown(broker: &Broker) {
 /// Closes all logs, and writes the clean shutdown markers.
 async fn close(broker: &Broker) -> Result<(), RunError> {
     let (replicas, epoch) = (broker.replicas.clone(), broker.membership.epoch());
-    blocking::run(move || replicas.close(epoch)).await.map_err(failed)?;
+    blocking::run(move || replicas.close(epoch)).await.map_err(fatal_error)?;
     broker.membership.znodes.release().await;
     Ok(())
 }
@@ -204,8 +207,8 @@ async fn close(broker: &Broker) -> Result<(), RunError> {
 /// Returns a future that resolves on SIGTERM or SIGINT. After this call, these signals do not
 /// terminate the process by default. Must be called inside a tokio runtime.
 pub fn stop_signal() -> Result<impl Future<Output = ()>, RunError> {
-    let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
+    let mut terminate = signal(SignalKind::terminate()).map_err(fatal_error)?;
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(fatal_error)?;
     Ok(async move {
         tokio::select! {
             _ = terminate.recv() => {}

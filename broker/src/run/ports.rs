@@ -5,12 +5,12 @@ use std::io;
 use config::{Listener, Listeners, Settings, setting};
 use tokio::net::TcpListener;
 
-use super::{RunError, failed};
-use crate::server::{self, Bound};
+use super::{RunError, fatal_error};
+use crate::server::{self, BoundListener};
 
 pub(super) struct Ports {
     /// The listeners for clients and other brokers.
-    pub(super) listeners: Vec<Bound>,
+    pub(super) listeners: Vec<BoundListener>,
     /// The advertised addresses of `listeners`.
     pub(super) advertised: Vec<metadata::Listener>,
     /// The listeners of the metrics endpoint (`janus.metrics.listener`).
@@ -23,7 +23,7 @@ impl Ports {
         let mut advertised = Vec::new();
         for listener in &wanted.listeners {
             let bound = bind(listener).await.map_err(|error| {
-                failed(format!("cannot bind {}: {error}", listener.bind_address()))
+                fatal_error(format!("cannot bind {}: {error}", listener.bind_address()))
             })?;
             advertised.push(advertise(listener, bound.address.port()));
             listeners.push(bound);
@@ -31,14 +31,15 @@ impl Ports {
         let mut metrics = Vec::new();
         for address in settings.get(setting!("janus.metrics.listener")) {
             let listener = TcpListener::bind(address).await;
-            metrics
-                .push(listener.map_err(|error| failed(format!("cannot bind {address}: {error}")))?);
+            metrics.push(
+                listener.map_err(|error| fatal_error(format!("cannot bind {address}: {error}")))?,
+            );
         }
         Ok(Self { listeners, advertised, metrics })
     }
 }
 
-async fn bind(listener: &Listener) -> io::Result<Bound> {
+async fn bind(listener: &Listener) -> io::Result<BoundListener> {
     server::bind(&listener.name, &listener.bind_addresses()?).await
 }
 

@@ -24,7 +24,7 @@ pub(super) async fn log_when_unfenced(broker: Arc<Broker>) {
     }
     let image = broker.image();
     if let Some(warning) =
-        image.brokers.get(&id).and_then(|it| image.shared_address(id, &it.listeners))
+        image.brokers.get(&id).and_then(|it| image.shared_address_warning(id, &it.listeners))
     {
         tracing::warn!("{warning}");
     }

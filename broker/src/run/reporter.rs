@@ -13,8 +13,8 @@ use tonic::Status;
 
 use crate::blocking;
 use crate::broker::Broker;
-use crate::control::{MetadataCheckpoint, OfferRequest, Published};
-use crate::replica::{compare_retention, inventory};
+use crate::control::{MetadataCheckpoint, MetadataCopyRequest, PositionedImage};
+use crate::replica::{add_superseded_retention, inventory};
 
 /// The timeout for sending one copy of the metadata. An image of a million partitions takes
 /// seconds.
@@ -28,18 +28,19 @@ const REPORT_DELAY: Duration = Duration::from_millis(100);
 
 /// Sends this broker's copy of the cluster metadata to a controller that is recovering a lost
 /// metadata store, once per recovery attempt.
-pub(super) async fn offer_metadata(
+pub(super) async fn serve_metadata_copy_requests(
     broker: Arc<Broker>,
     checkpoint: MetadataCheckpoint,
-    mut requests: watch::Receiver<Option<OfferRequest>>,
+    mut requests: watch::Receiver<Option<MetadataCopyRequest>>,
 ) {
     let mut completed = None;
     while requests.changed().await.is_ok() {
         let request = requests.borrow_and_update().clone();
-        let is_new = |it: &OfferRequest| it.collection.is_none() || it.collection != completed;
+        let is_new =
+            |it: &MetadataCopyRequest| it.collection.is_none() || it.collection != completed;
         let Some(request) = request.filter(is_new) else { continue };
         let collection = request.collection;
-        match offer(&broker, &checkpoint, request).await {
+        match send_metadata_copy(&broker, &checkpoint, request).await {
             Ok(()) => {
                 tracing::info!("sent this broker's metadata to a controller for a recovery");
                 completed = collection;
@@ -51,18 +52,18 @@ pub(super) async fn offer_metadata(
     }
 }
 
-async fn offer(
+async fn send_metadata_copy(
     broker: &Arc<Broker>,
     checkpoint: &MetadataCheckpoint,
-    mut request: OfferRequest,
+    mut request: MetadataCopyRequest,
 ) -> Result<(), Status> {
-    let (report, superseded) = read(broker, checkpoint).await?;
+    let (report, superseded) = read_log_report(broker, checkpoint).await?;
     if let Some(superseded) = superseded.filter(|_| request.collection.is_some()) {
-        let copy = copy_of(broker, Origin::Superseded, &superseded);
+        let copy = image_copy(broker, Origin::Superseded, &superseded);
         request.client.offer_metadata(to_request(broker, copy).await?).await?;
     }
     let logs = Some(Arc::new(report));
-    let current = ImageCopy { logs, ..copy_of(broker, Origin::Broker, &request.known) };
+    let current = ImageCopy { logs, ..image_copy(broker, Origin::Broker, &request.known) };
     request.client.offer_metadata(to_request(broker, current).await?).await.map(drop)
 }
 
@@ -87,39 +88,40 @@ pub(super) async fn report_log_ends(broker: Arc<Broker>, checkpoint: MetadataChe
 async fn report(broker: &Arc<Broker>, checkpoint: &MetadataCheckpoint) -> Result<(), Status> {
     let client = broker.membership.controller.client();
     let mut client = client.ok_or_else(|| Status::unavailable("no controller is active"))?;
-    let (image, mut report) = (broker.image(), read(broker, checkpoint).await?.0);
+    let (image, mut report) = (broker.image(), read_log_report(broker, checkpoint).await?.0);
     report.logs.retain(|(_, index), log| {
         matches!(log.state, LogState::Stray(_))
             || image.partition(&log.topic, *index).is_none_or(|it| it.needs_log_reports())
     });
     let logs = Some(Arc::new(report));
-    let copy = ImageCopy { logs, ..copy_of(broker, Origin::Broker, &Published::default()) };
+    let copy =
+        ImageCopy { logs, ..image_copy(broker, Origin::Broker, &PositionedImage::default()) };
     client.report_logs(to_request(broker, copy).await?).await.map(drop)
 }
 
 /// Builds the report of this broker's log end offsets. Also reads from disk the cluster metadata
 /// from before the latest metadata recovery.
-async fn read(
+async fn read_log_report(
     broker: &Arc<Broker>,
     checkpoint: &MetadataCheckpoint,
-) -> Result<(LogReport, Option<Published>), Status> {
+) -> Result<(LogReport, Option<PositionedImage>), Status> {
     let (broker_epoch, image) = (broker.membership.epoch(), broker.image());
     // Flush the metadata checkpoint first. The first flush after a recovery of lost metadata
-    // renames the old checkpoint to the file that `MetadataCheckpoint::superseded` reads.
+    // renames the old checkpoint to the file that `MetadataCheckpoint::read_superseded` reads.
     checkpoint.flush(&broker.membership.images).await;
     let replicas = broker.replicas.clone();
     let read = blocking::run(move || {
-        let logs = inventory(&replicas, &image).map_err(internal)?;
+        let logs = inventory(&replicas, &image).map_err(internal_status)?;
         let mut report = LogReport { broker_epoch, logs };
         let directories = replicas.logs().directories().iter();
-        let superseded = MetadataCheckpoint::superseded(directories.map(|it| &*it.path));
+        let superseded = MetadataCheckpoint::read_superseded(directories.map(|it| &*it.path));
         if let Some(superseded) = &superseded {
-            compare_retention(&replicas, &image, &superseded.image, &mut report.logs);
+            add_superseded_retention(&replicas, &image, &superseded.image, &mut report.logs);
             mark_deleted_logs(&image, &superseded.image, &mut report);
         }
         Ok((report, superseded))
     });
-    read.await.map_err(internal)?
+    read.await.map_err(internal_status)?
 }
 
 /// Marks the empty logs of deleted topics as offline in `report`. Recovering from an outdated copy
@@ -136,21 +138,25 @@ fn mark_deleted_logs(image: &ClusterImage, superseded: &ClusterImage, report: &m
     }
 }
 
-fn copy_of(broker: &Broker, origin: Origin, published: &Published) -> ImageCopy {
+fn image_copy(broker: &Broker, origin: Origin, published: &PositionedImage) -> ImageCopy {
     let position = Position { epoch: published.epoch, offset: published.offset };
     ImageCopy::new(origin, broker.options.id, position, published.image.clone())
 }
 
-type Messages = tokio_stream::Iter<std::vec::IntoIter<grpc::MetadataCopy>>;
+type MetadataCopyStream = tokio_stream::Iter<std::vec::IntoIter<grpc::MetadataCopy>>;
 
-async fn to_request(broker: &Broker, copy: ImageCopy) -> Result<tonic::Request<Messages>, Status> {
+async fn to_request(
+    broker: &Broker,
+    copy: ImageCopy,
+) -> Result<tonic::Request<MetadataCopyStream>, Status> {
     let cluster_id = broker.options.cluster_id.clone();
-    let messages = blocking::run(move || copy.to_messages(&cluster_id)).await.map_err(internal)?;
+    let messages =
+        blocking::run(move || copy.to_messages(&cluster_id)).await.map_err(internal_status)?;
     let mut request = tonic::Request::new(tokio_stream::iter(messages));
     request.set_timeout(SEND_TIMEOUT);
     Ok(request)
 }
 
-fn internal(error: impl std::fmt::Display) -> Status {
+fn internal_status(error: impl std::fmt::Display) -> Status {
     Status::internal(error.to_string())
 }

@@ -6,13 +6,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use config::Settings;
-use config::directory::{self, ClusterId, DirectoryError, FormattedDirectory, Marker};
-use metadata::identity::Mark;
+use config::directory::{self, ClusterId, DirectoryError, FormattedDirectory, RemovalDetector};
+use metadata::identity::SeenMetadata;
 use partition_log::{Host, PartitionDirectory, topic_id_of};
 
-use super::{RunError, configuration, failed};
+use super::{RunError, config_error, fatal_error};
 use crate::blocking;
-use crate::control::{MetadataCheckpoint, Received};
+use crate::control::{MetadataCheckpoint, ReceivedMetadata};
 use crate::logs::{DiskHealth, LogDirectory};
 
 /// The open log directories and the state that was read from them.
@@ -46,15 +46,16 @@ impl Storage {
                 continue;
             }
             let open =
-                directory::open(&path, settings.node_id(), cluster_id).map_err(configuration)?;
+                directory::open(&path, settings.node_id(), cluster_id).map_err(config_error)?;
             super::message_format::check(&path)?;
             cluster_id = Some(open.cluster_id);
             directories.push(
-                LogDirectory::read(path, open.directory_id, (host.boot_id)()).map_err(failed)?,
+                LogDirectory::read(path, open.directory_id, (host.boot_id)())
+                    .map_err(fatal_error)?,
             );
             locks.push(open);
         }
-        let cluster_id = cluster_id.ok_or_else(|| configuration("log.dirs is empty"))?;
+        let cluster_id = cluster_id.ok_or_else(|| config_error("log.dirs is empty"))?;
         // The shutdown was clean only if every directory has a clean shutdown marker.
         let previous_epoch = directories.iter().map(|it| it.clean_epoch).min().flatten();
         Ok(Self { locks, directories, offline, cluster_id, previous_epoch })
@@ -63,15 +64,15 @@ impl Storage {
     /// Periodically checks whether a log directory was replaced on disk since it was opened, and
     /// takes such a directory offline. Resolves with an error if the broker cannot continue without
     /// that directory.
-    pub(super) fn replaced(
+    pub(super) fn watch_for_replaced_directory(
         &self,
         health: Arc<DiskHealth>,
     ) -> impl Future<Output = DirectoryError> + use<> {
-        let markers = self.locks.iter().map(|it| (it.path.clone(), it.marker()));
-        let markers: Arc<[(PathBuf, Marker)]> = markers.collect();
+        let markers = self.locks.iter().map(|it| (it.path.clone(), it.removal_detector()));
+        let markers: Arc<[(PathBuf, RemovalDetector)]> = markers.collect();
         async move {
             loop {
-                tokio::time::sleep(Marker::CHECK_INTERVAL).await;
+                tokio::time::sleep(RemovalDetector::CHECK_INTERVAL).await;
                 let (markers, health) = (markers.clone(), health.clone());
                 let checked = blocking::run(move || {
                     let working = markers.iter().enumerate().filter(|it| !health.has_failed(it.0));
@@ -89,18 +90,20 @@ impl Storage {
 
 /// Reads the broker's on-disk copy of the cluster metadata or, if there is none, the topic ids of
 /// its logs. The result is used to check that the controllers' metadata matches this broker's data.
-pub(super) fn stored_metadata(directories: &[LogDirectory]) -> (MetadataCheckpoint, Received) {
+pub(super) fn stored_metadata(
+    directories: &[LogDirectory],
+) -> (MetadataCheckpoint, ReceivedMetadata) {
     let paths: Vec<PathBuf> = directories.iter().map(|it| it.path.clone()).collect();
     let (checkpoint, stored) = MetadataCheckpoint::open(&paths);
-    let logs = stored.is_none().then(|| mark_of_logs(directories)).flatten();
-    (checkpoint, Received::resume(stored, logs))
+    let logs = stored.is_none().then(|| summary_from_logs(directories)).flatten();
+    (checkpoint, ReceivedMetadata::resume(stored, logs))
 }
 
-/// Derives the `Mark` (a summary of the metadata that this broker has seen) from the topic ids of
+/// Derives the `SeenMetadata` (a summary of the metadata that this broker has seen) from the topic ids of
 /// the logs. This is for directories without a metadata checkpoint, such as those of an older
 /// release or of Apache Kafka. `None` if they have no logs. Unreadable logs are reported when they
 /// are opened.
-fn mark_of_logs(directories: &[LogDirectory]) -> Option<Mark> {
+fn summary_from_logs(directories: &[LogDirectory]) -> Option<SeenMetadata> {
     let entries = directories.iter().flat_map(|it| fs::read_dir(&it.path)).flatten().flatten();
     let logs = entries.filter(|entry| {
         let kind = PartitionDirectory::parse(&entry.file_name().to_string_lossy());
@@ -108,15 +111,15 @@ fn mark_of_logs(directories: &[LogDirectory]) -> Option<Mark> {
     });
     let topics: BTreeSet<_> = logs.filter_map(|it| topic_id_of(&it.path()).ok()?).collect();
     let ids = directories.iter().map(|it| it.id).collect();
-    (!topics.is_empty()).then(|| Mark::of_logs(ids, topics))
+    (!topics.is_empty()).then(|| SeenMetadata::from_logs(ids, topics))
 }
 
 /// The error for a broker that the controllers reject as not belonging to their cluster.
-pub(super) fn foreign_cluster(locks: &[FormattedDirectory], reason: &str) -> RunError {
+pub(super) fn wrong_cluster_error(locks: &[FormattedDirectory], reason: &str) -> RunError {
     let files: Vec<PathBuf> = locks.iter().map(|it| it.path.join("meta.properties")).collect();
     let files: Vec<_> = files.iter().map(|it| it.display().to_string()).collect();
     let cluster = locks.first().map(|it| it.cluster_id.to_string()).unwrap_or_default();
-    configuration(format!(
+    config_error(format!(
         "the controllers rejected this broker: {reason}; {} names cluster {cluster}: point log.dirs at \
          this cluster's directory, the controllers' addresses at that cluster, or \
          janus.cluster.secret.file at its secret",

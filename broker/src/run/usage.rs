@@ -23,7 +23,7 @@ pub(super) async fn report(broker: Arc<Broker>, session: SessionOptions) {
         let (request, measured) = (*requests.borrow_and_update(), broker.clone());
         // Send no report if self-healing (automatic reassignment of a lost broker's replicas) is
         // disabled on this broker, because it would not throttle the resulting replication.
-        if !broker.replicas.throttles().is_healing_enabled() {
+        if !broker.replicas.throttles().is_self_healing_enabled() {
             continue;
         }
         let Ok(usage) = blocking::run(move || measure(&measured, request)).await else { continue };

@@ -17,12 +17,12 @@ use std::time::Duration;
 
 use config::setting;
 use kafka::{ApiKey, Piece};
-use tls::{Handshake, Stream};
+use tls::{HandshakeSlot, Stream};
 use tokio::io::AsyncWrite;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, Sleep};
 
-use super::frames::Frames;
+use super::frames::FrameBuffer;
 use super::send::poll_send;
 use super::session::{Action, Session};
 use crate::api::{self, Caller, Reply};
@@ -31,7 +31,7 @@ use crate::limits::{
     REQUESTS_PER_CONNECTION, ROUNDS_BEFORE_YIELD, SLOW_REQUEST_BYTES, SLOW_REQUEST_TIME,
 };
 use crate::memory::Reservation;
-use crate::metrics::Arrival;
+use crate::metrics::RequestStart;
 
 /// How often to check for a closed socket and changed quotas while reading from the connection is
 /// paused.
@@ -39,7 +39,7 @@ const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A request whose response has not been queued for sending yet.
 struct PendingRequest {
-    arrival: Option<Arrival>,
+    arrival: Option<RequestStart>,
     reply: Reply,
     is_produce: bool,
     /// The request's share of `queued.max.request.bytes`, which is released on drop.
@@ -51,7 +51,7 @@ pub(super) struct Connection {
     session: Session,
     /// Enforces the handshake timeout and the limit on pending handshakes. `None` after the first
     /// successful login or, on a plaintext listener, after the first request.
-    handshake: Option<Handshake>,
+    handshake: Option<HandshakeSlot>,
     /// When the connection's quota throttling ends, or `None` if it is not throttled. Refreshed
     /// whenever requests are dispatched.
     muted_until: Option<Instant>,
@@ -63,7 +63,7 @@ pub(super) struct Connection {
     unflushed_bytes: usize,
     broker: Arc<Broker>,
     caller: Arc<Caller>,
-    frames: Frames,
+    frames: FrameBuffer,
     /// The memory reservation for the next request.
     reservation: Reservation,
     /// When to check that a partly received request is still making progress, and how many of its
@@ -87,13 +87,14 @@ impl Connection {
         broker: Arc<Broker>,
         caller: Arc<Caller>,
         session: Session,
-        handshake: Handshake,
+        handshake: HandshakeSlot,
     ) -> Self {
         let max_idle = broker.options.connections_max_idle;
         let frame_bytes_max = broker.options.request_bytes_max;
         Self {
             stream,
-            handshake: Some(handshake).filter(|_| !session.is_open() || session.is_plaintext()),
+            handshake: Some(handshake)
+                .filter(|_| !session.is_authenticated() || session.is_plaintext()),
             session,
             muted_until: None,
             review_at: None,
@@ -101,7 +102,7 @@ impl Connection {
             unflushed_bytes: 0,
             broker,
             caller,
-            frames: Frames::new(frame_bytes_max),
+            frames: FrameBuffer::new(frame_bytes_max),
             reservation: Reservation::default(),
             progress_check: None,
             deferred: None,
@@ -119,7 +120,7 @@ impl Connection {
         let ended = poll_fn(|context| self.poll(context)).await;
         self.stream.notify_close();
         if let Some(id) = self.caller.broker() {
-            self.broker.membership.images.suspect(id);
+            self.broker.membership.images.suspect_broker(id);
         }
         if let Err(error) = ended {
             let kind = error.kind();
@@ -143,7 +144,7 @@ impl Connection {
             if self.session.is_plaintext() {
                 self.warn("it has sent no request, and the connection limit is reached");
             } else {
-                self.session.report(error);
+                self.session.report_failure(error);
             }
             return Poll::Ready(Ok(()));
         }
@@ -186,7 +187,7 @@ impl Connection {
             }
             Reply::Nothing => {
                 self.skips_responses = true;
-                self.broker.metrics.requests.completed(request.arrival);
+                self.broker.metrics.requests.record_completion(request.arrival);
             }
             Reply::Deferred(_) => self.deferred = Some(request),
             Reply::Now(_) | Reply::Later(_) => self.in_flight.push_back(request),
@@ -211,11 +212,11 @@ impl Connection {
                 Some(Reply::Nothing | Reply::Close(_) | Reply::Deferred(_)) => None,
             };
             let arrival = self.in_flight.pop_front().and_then(|pending| pending.arrival);
-            self.broker.metrics.requests.completed(arrival);
+            self.broker.metrics.requests.record_completion(arrival);
             moved = true;
             for chunk in response.into_iter().flat_map(|it| it.0).filter(|it| !it.is_empty()) {
                 self.unsent_bytes += chunk.len();
-                self.broker.memory.unsent(chunk.len());
+                self.broker.memory.add_unsent_bytes(chunk.len());
                 self.unsent.push_back(chunk);
             }
         }
@@ -230,7 +231,7 @@ impl Connection {
                 Poll::Ready(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Poll::Ready(bytes) => {
                     wrote = true;
-                    self.advance(bytes);
+                    self.consume_sent(bytes);
                 }
             }
         }
@@ -240,13 +241,13 @@ impl Connection {
                 if is_flushed { 0 } else { self.unflushed_bytes.min(Stream::BUFFERED_BYTES_MAX) };
             let sent = std::mem::replace(&mut self.unflushed_bytes, buffered) - buffered;
             self.unsent_bytes -= sent;
-            self.broker.memory.sent(sent);
+            self.broker.memory.release_sent_bytes(sent);
             wrote |= sent > 0;
         }
         Ok(wrote)
     }
 
-    fn advance(&mut self, mut bytes: usize) {
+    fn consume_sent(&mut self, mut bytes: usize) {
         self.unflushed_bytes += bytes;
         while bytes > 0 {
             let front = self.unsent.front_mut().expect("no more is sent than was there");
@@ -301,17 +302,20 @@ impl Connection {
         // Otherwise memory that was already granted would stay unused and unavailable to other
         // connections.
         while (self.accepts_requests() && self.can_start_next()) || self.reservation.is_waiting() {
-            let Some(length) = self.frames.announced().map_err(invalid)? else { break };
+            let Some(length) = self.frames.next_frame_length().map_err(invalid_data_error)? else {
+                break;
+            };
             if !self.session.permits_frame(length) {
-                self.session
-                    .report(format_args!("it announced {length} bytes before it had logged in"));
+                self.session.report_failure(format_args!(
+                    "it announced {length} bytes before it had logged in"
+                ));
                 return Err(io::ErrorKind::PermissionDenied.into());
             }
             // Exempt requests from other brokers from the memory limit: client requests hold memory
             // until replication completes, so blocking replication could deadlock. Login frames are
             // exempt because they have a separate size limit.
             let memory = &self.broker.memory;
-            let is_exempt = self.caller.broker().is_some() || !self.session.is_open();
+            let is_exempt = self.caller.broker().is_some() || !self.session.is_authenticated();
             if !is_exempt && self.reservation.poll(memory, length, context).is_pending() {
                 break;
             }
@@ -327,14 +331,14 @@ impl Connection {
                 self.caller.next_request.notify_one();
             }
             let requests = &self.broker.metrics.requests;
-            let arrival = requests.arrived(&frame, self.caller.broker().is_some());
+            let arrival = requests.record_arrival(&frame, self.caller.broker().is_some());
             let mut reply = match self.session.intercept(&frame) {
                 None => api::dispatch(&self.broker, &self.caller, frame),
                 Some(action) => self.perform(action),
             };
-            self.handshake.take_if(|_| self.session.is_open());
+            self.handshake.take_if(|_| self.session.is_authenticated());
             if self.in_flight.is_empty() && !is_produce {
-                reply = reply.start(context);
+                reply = reply.poll_once(context);
             }
             self.muted_until = self.caller.muted_until();
             self.enqueue(PendingRequest { arrival, reply, is_produce, _memory: memory });
@@ -342,7 +346,8 @@ impl Connection {
         if self.is_paused() {
             self.progress_check = None;
         } else if self.progress_check.is_none() && self.reservation.holds_memory() {
-            self.progress_check = Some((Instant::now() + SLOW_REQUEST_TIME, self.frames.arrived()));
+            self.progress_check =
+                Some((Instant::now() + SLOW_REQUEST_TIME, self.frames.next_frame_received_bytes()));
         }
         Ok(dispatched)
     }
@@ -356,7 +361,7 @@ impl Connection {
                 let delay_ms = self
                     .broker
                     .settings
-                    .get(setting!("connection.failed.authentication.delay.ms").long());
+                    .get(setting!("connection.failed.authentication.delay.ms").widen_to_i64());
                 Reply::Later(Box::pin(async move {
                     tokio::time::sleep(Duration::from_millis(delay_ms.unsigned_abs())).await;
                     response
@@ -369,11 +374,11 @@ impl Connection {
         if !self.accepts_requests() || self.is_next_queued() || self.reservation.is_waiting() {
             return Ok(false);
         }
-        match self.stream.poll_read_into(context, || self.frames.space())? {
+        match self.stream.poll_read_into(context, || self.frames.read_buffer())? {
             Poll::Pending => Ok(false),
             Poll::Ready(0) => Err(io::ErrorKind::UnexpectedEof.into()),
             Poll::Ready(bytes) => {
-                self.frames.filled(bytes);
+                self.frames.record_read(bytes);
                 Ok(true)
             }
         }
@@ -399,7 +404,7 @@ impl Connection {
                 if !self.skips_responses && self.stream.is_closed_by_peer() {
                     return Poll::Ready(Ok(()));
                 }
-                self.caller.review_throttle(&self.broker.image().quotas);
+                self.caller.recompute_throttle(&self.broker.image().quotas);
                 self.muted_until =
                     self.muted_until.map(|_| self.caller.muted_until().unwrap_or(now));
             }
@@ -408,8 +413,9 @@ impl Connection {
                 return Poll::Pending;
             }
             if let Some((_, before)) = self.progress_check.filter(|(due, _)| *due <= now) {
-                self.check_progress(before)?;
-                self.progress_check = Some((now + SLOW_REQUEST_TIME, self.frames.arrived()));
+                self.check_receive_progress(before)?;
+                self.progress_check =
+                    Some((now + SLOW_REQUEST_TIME, self.frames.next_frame_received_bytes()));
             }
             let due = self.last_active + self.max_idle;
             let is_waiting = !self.in_flight.is_empty() || self.is_paused();
@@ -420,13 +426,15 @@ impl Connection {
         }
     }
 
-    fn check_progress(&mut self, before: usize) -> io::Result<()> {
-        let arrived = self.frames.arrived();
-        let Some(length) = self.frames.announced().map_err(invalid)? else { return Ok(()) };
+    fn check_receive_progress(&mut self, before: usize) -> io::Result<()> {
+        let arrived = self.frames.next_frame_received_bytes();
+        let Some(length) = self.frames.next_frame_length().map_err(invalid_data_error)? else {
+            return Ok(());
+        };
         if arrived >= before + SLOW_REQUEST_BYTES || !self.broker.memory.has_waiters(length) {
             return Ok(());
         }
-        Err(invalid(format!(
+        Err(invalid_data_error(format!(
             "received {arrived} of {length} request bytes, only {} in the last {} s, while \
              other requests wait for memory (queued.max.request.bytes)",
             arrived.saturating_sub(before),
@@ -437,10 +445,10 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        self.broker.memory.sent(self.unsent_bytes);
+        self.broker.memory.release_sent_bytes(self.unsent_bytes);
     }
 }
 
-fn invalid(error: impl ToString) -> io::Error {
+fn invalid_data_error(error: impl ToString) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error.to_string())
 }

@@ -13,7 +13,7 @@ const LOOKAHEAD_BYTES: usize = 6;
 
 /// Buffers the received bytes of a connection until they form a complete frame.
 #[derive(Debug)]
-pub(super) struct Frames {
+pub(super) struct FrameBuffer {
     buffer: BytesMut,
     /// A partly received large frame: (the bytes so far, its full length).
     large: Option<(BytesMut, usize)>,
@@ -32,14 +32,14 @@ pub(super) struct BadLength {
     max: usize,
 }
 
-impl Frames {
+impl FrameBuffer {
     pub(super) fn new(frame_bytes_max: usize) -> Self {
         let buffer = BytesMut::new();
         Self { buffer, large: None, read_bytes: READ_BYTES_MIN, frame_bytes_max }
     }
 
     /// The buffer for the next read. Its spare capacity limits the size of that read.
-    pub(super) fn space(&mut self) -> &mut BytesMut {
+    pub(super) fn read_buffer(&mut self) -> &mut BytesMut {
         match &mut self.large {
             Some((frame, length)) => {
                 // Grow with the bytes actually received, not with the declared length.
@@ -59,7 +59,7 @@ impl Frames {
 
     /// Records that a read returned `bytes`, and adjusts the read size: larger after a full read,
     /// smaller after a mostly empty one.
-    pub(super) fn filled(&mut self, bytes: usize) {
+    pub(super) fn record_read(&mut self, bytes: usize) {
         if bytes >= self.read_bytes {
             self.read_bytes = (self.read_bytes * 4).min(READ_BYTES_MAX);
         } else if bytes * 8 < self.read_bytes {
@@ -68,7 +68,7 @@ impl Frames {
     }
 
     /// The length of the next frame, once its length prefix has arrived.
-    pub(super) fn announced(&mut self) -> Result<Option<usize>, BadLength> {
+    pub(super) fn next_frame_length(&mut self) -> Result<Option<usize>, BadLength> {
         if let Some((_, length)) = &self.large {
             return Ok(Some(*length));
         }
@@ -88,8 +88,7 @@ impl Frames {
         frame.first_chunk().copied().map(i16::from_be_bytes)
     }
 
-    /// The number of bytes of the next frame that have been received.
-    pub(super) fn arrived(&self) -> usize {
+    pub(super) fn next_frame_received_bytes(&self) -> usize {
         self.large.as_ref().map_or(self.buffer.len(), |(frame, _)| frame.len())
     }
 
@@ -141,8 +140,8 @@ mod tests {
         bytes
     }
 
-    fn next(frames: &mut Frames) -> Option<Bytes> {
-        let length = frames.announced().unwrap()?;
+    fn next(frames: &mut FrameBuffer) -> Option<Bytes> {
+        let length = frames.next_frame_length().unwrap()?;
         frames.next(length)
     }
 
@@ -155,14 +154,14 @@ mod tests {
             if step < 1_000 && cfg!(debug_assertions) {
                 continue; // Small steps are slow in debug builds and add no coverage.
             }
-            let mut frames = Frames::new(100 << 20);
+            let mut frames = FrameBuffer::new(100 << 20);
             let (mut at, mut found) = (0, Vec::new());
             while at < stream.len() {
-                let space = frames.space();
+                let space = frames.read_buffer();
                 let count = (space.capacity() - space.len()).min(step).min(stream.len() - at);
                 space.extend_from_slice(&stream[at..at + count]);
                 at += count;
-                frames.filled(count);
+                frames.record_read(count);
                 while let Some(frame) = next(&mut frames) {
                     found.push(frame);
                 }
@@ -175,12 +174,12 @@ mod tests {
     #[test]
     fn each_large_frame_takes_one_read_and_owns_its_buffer() {
         let stream = frame(DIRECT_FRAME_BYTES, 1).repeat(10);
-        let (mut frames, mut unread, mut reads) = (Frames::new(100 << 20), &stream[..], 0);
+        let (mut frames, mut unread, mut reads) = (FrameBuffer::new(100 << 20), &stream[..], 0);
         while !unread.is_empty() {
-            let space = frames.space();
+            let space = frames.read_buffer();
             let count = (space.capacity() - space.len()).min(unread.len());
             space.extend_from_slice(unread.split_off(..count).unwrap());
-            frames.filled(count);
+            frames.record_read(count);
             reads += 1;
             while let Some(frame) = next(&mut frames) {
                 assert!(frame.is_unique());
@@ -192,17 +191,17 @@ mod tests {
     #[test]
     fn invalid_lengths_are_rejected_before_anything_is_allocated() {
         for announced in [0, -1, i32::MIN, i32::MAX, 1_001] {
-            let mut frames = Frames::new(1_000);
-            frames.space().extend_from_slice(&announced.to_be_bytes());
-            assert!(frames.announced().is_err(), "{announced}");
+            let mut frames = FrameBuffer::new(1_000);
+            frames.read_buffer().extend_from_slice(&announced.to_be_bytes());
+            assert!(frames.next_frame_length().is_err(), "{announced}");
         }
     }
 
     #[test]
     fn an_announced_frame_takes_memory_only_as_it_arrives() {
-        let mut frames = Frames::new(100 << 20);
-        frames.space().extend_from_slice(&(100i32 << 20).to_be_bytes());
+        let mut frames = FrameBuffer::new(100 << 20);
+        frames.read_buffer().extend_from_slice(&(100i32 << 20).to_be_bytes());
         assert_eq!(next(&mut frames), None);
-        assert!(frames.space().capacity() <= 2 << 20);
+        assert!(frames.read_buffer().capacity() <= 2 << 20);
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use config::{SecurityProtocol, setting};
 use security::Principal;
 use socket2::SockRef;
-use tls::{Handshake, Handshakes, Stream};
+use tls::{HandshakeLimiter, HandshakeSlot, Stream};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
@@ -26,35 +26,35 @@ use crate::network::ListenerConfig;
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A listening socket that does not accept connections yet.
-pub struct Bound {
+pub struct BoundListener {
     pub name: Arc<str>,
     pub address: SocketAddr,
     listener: TcpListener,
 }
 
 /// Binds the first of these addresses that can be bound. Port 0 lets the system choose.
-pub async fn bind(name: &str, addresses: &[SocketAddr]) -> io::Result<Bound> {
+pub async fn bind(name: &str, addresses: &[SocketAddr]) -> io::Result<BoundListener> {
     let listener = TcpListener::bind(addresses).await?;
     let address = listener.local_addr()?;
-    Ok(Bound { name: name.into(), address, listener })
+    Ok(BoundListener { name: name.into(), address, listener })
 }
 
 /// Accepts connections until the task is dropped, which closes them. Connections over a limit wait
 /// in the kernel's backlog. The port stays open, because controllers treat a refused connection as
 /// a dead broker.
-pub(super) async fn serve(bound: Bound, broker: Arc<Broker>, quota: Arc<ConnectionQuota>) {
-    let Bound { name, listener, .. } = bound;
+pub(super) async fn serve(bound: BoundListener, broker: Arc<Broker>, quota: Arc<ConnectionQuota>) {
+    let BoundListener { name, listener, .. } = bound;
     let metrics = broker.metrics.listener(&name);
     let timeout = Duration::from_millis(
-        broker.settings.get(setting!("janus.handshake.timeout.ms").long()).unsigned_abs(),
+        broker.settings.get(setting!("janus.handshake.timeout.ms").widen_to_i64()).unsigned_abs(),
     );
     let protocol =
         broker.network.config().listeners.get(&*name).map(|it| it.listener.security_protocol);
     let mut handshakes = match protocol {
         // Set no handshake timeout or limit on a plaintext listener, which has no handshake. A
         // silent connection is evicted only when a connection limit is reached.
-        Some(SecurityProtocol::Plaintext) => Handshakes::new(usize::MAX, Duration::MAX),
-        _ => Handshakes::new(PENDING_HANDSHAKES, timeout),
+        Some(SecurityProtocol::Plaintext) => HandshakeLimiter::new(usize::MAX, Duration::MAX),
+        _ => HandshakeLimiter::new(PENDING_HANDSHAKES, timeout),
     };
     let mut connections = JoinSet::new();
     loop {
@@ -75,7 +75,7 @@ pub(super) async fn serve(bound: Bound, broker: Arc<Broker>, quota: Arc<Connecti
                 continue;
             }
         };
-        prepare(&stream);
+        configure_socket(&stream);
         // On a dual-stack listener, IPv4 clients appear with IPv4-mapped IPv6 addresses.
         let address = SocketAddr::new(address.ip().to_canonical(), address.port());
         let ip_rate = broker.image().connection_creation_rate(address.ip());
@@ -94,14 +94,19 @@ pub(super) async fn serve(bound: Bound, broker: Arc<Broker>, quota: Arc<Connecti
             && broker.settings.get(config::setting!("janus.fetch.zero.copy.enable"));
         let caller = Arc::new(caller);
         metrics.opened.increment();
-        let accepted =
-            Accepted { broker: broker.clone(), caller, config, metrics: metrics.clone(), permit };
+        let accepted = AcceptedConnection {
+            broker: broker.clone(),
+            caller,
+            config,
+            metrics: metrics.clone(),
+            permit,
+        };
         connections.spawn(accepted.run(stream, handshake));
     }
 }
 
 /// An accepted connection. It counts toward the connection limits until it is dropped.
-struct Accepted {
+struct AcceptedConnection {
     broker: Arc<Broker>,
     caller: Arc<Caller>,
     config: Arc<ListenerConfig>,
@@ -109,8 +114,8 @@ struct Accepted {
     permit: Permit,
 }
 
-impl Accepted {
-    async fn run(self, socket: TcpStream, mut handshake: Handshake) {
+impl AcceptedConnection {
+    async fn run(self, socket: TcpStream, mut handshake: HandshakeSlot) {
         if !self.permit.delay.is_zero() {
             tokio::time::sleep(self.permit.delay).await;
         }
@@ -119,20 +124,20 @@ impl Accepted {
             Session::new(broker.clone(), caller.clone(), self.config.clone(), self.metrics.clone());
         let stream = tokio::select! {
             biased;
-            stream = self.negotiate(socket) => stream,
+            stream = self.tls_handshake(socket) => stream,
             error = &mut handshake => Err(error),
         };
         match stream {
             Ok(stream) => Connection::new(stream, broker, caller, session, handshake).run().await,
             // The peer disconnected during the handshake, as port probes and timed-out clients do.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
-            Err(error) => session.report(format_args!("TLS: {error}")),
+            Err(error) => session.report_failure(format_args!("TLS: {error}")),
         }
     }
 
     /// Performs the TLS handshake, if any. On an SSL listener the certificate determines the
     /// principal.
-    async fn negotiate(&self, socket: TcpStream) -> io::Result<Stream> {
+    async fn tls_handshake(&self, socket: TcpStream) -> io::Result<Stream> {
         let Some(acceptor) = &self.config.security.tls else { return Ok(socket.into()) };
         let stream = acceptor.accept(socket).await?;
         let Some(rules) = &self.config.security.mapping_rules else { return Ok(stream) };
@@ -147,7 +152,7 @@ impl Accepted {
     }
 }
 
-impl Drop for Accepted {
+impl Drop for AcceptedConnection {
     fn drop(&mut self) {
         self.metrics.closed.increment();
     }
@@ -156,7 +161,7 @@ impl Drop for Accepted {
 /// Disables Nagle's algorithm, so that small responses are not delayed, and lets the connection
 /// survive a short network outage. Otherwise a client would wait for a response that the kernel has
 /// stopped retransmitting.
-fn prepare(stream: &TcpStream) {
+fn configure_socket(stream: &TcpStream) {
     let socket = SockRef::from(stream);
     let prepared = stream
         .set_nodelay(true)
@@ -176,7 +181,7 @@ mod tests {
         let bound = bind("PLAINTEXT", &["127.0.0.1:0".parse().unwrap()]).await.unwrap();
         let _client = TcpStream::connect(bound.address).await.unwrap();
         let (stream, _) = bound.listener.accept().await.unwrap();
-        prepare(&stream);
+        configure_socket(&stream);
         let timeout = SockRef::from(&stream).tcp_user_timeout().unwrap();
         assert_eq!(timeout, Some(TCP_USER_TIMEOUT), "the system's own may be a second");
     }

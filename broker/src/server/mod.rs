@@ -13,5 +13,5 @@ mod send;
 mod session;
 mod supervisor;
 
-pub use listener::{Bound, bind};
+pub use listener::{BoundListener, bind};
 pub use supervisor::serve;

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, Once};
 use std::time::Duration;
 
-use tls::Handshakes;
+use tls::HandshakeLimiter;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
@@ -22,9 +22,8 @@ const EVICTION_INTERVAL: Duration = Duration::from_millis(100);
 /// Caps the interval between connections (1 / rate), which would overflow for a rate near zero.
 const INTERVAL_SECONDS_MAX: f64 = 3600.0;
 
-/// The scope of a connection limit.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Subject {
+enum LimitScope {
     Broker,
     Side { is_inter_broker: bool },
     Listener(Arc<str>),
@@ -42,17 +41,17 @@ pub(super) struct ConnectionQuota {
 
 #[derive(Default)]
 struct State {
-    counts: BTreeMap<Subject, usize>,
+    counts: BTreeMap<LimitScope, usize>,
     /// For each connection rate limit, the time at which all connections accepted so far would have
     /// been accepted at exactly that rate. Each new connection advances the time by 1 / rate.
-    schedules: BTreeMap<Subject, Instant>,
+    schedules: BTreeMap<LimitScope, Instant>,
     prune_above: usize,
 }
 
 /// Counts a connection toward the limits for as long as this value lives.
 pub(super) struct Permit {
     quota: Arc<ConnectionQuota>,
-    subjects: [Subject; 4],
+    subjects: [LimitScope; 4],
     /// How long to delay the connection to enforce the connection rate limit of its IP address.
     pub(super) delay: Duration,
 }
@@ -85,7 +84,7 @@ impl ConnectionQuota {
         listener: &Arc<str>,
         ip: IpAddr,
         ip_rate: Option<f64>,
-        silent: &Handshakes,
+        silent: &HandshakeLimiter,
     ) -> Result<Permit, Rejection> {
         let mut changes = self.config.clone();
         loop {
@@ -116,8 +115,9 @@ impl ConnectionQuota {
         ip_rate: Option<f64>,
     ) -> Result<Option<(Permit, Duration)>, Rejection> {
         let own = config.listeners.get(&**name).ok_or(Rejection::Removed)?;
-        let side = Subject::Side { is_inter_broker: own.is_inter_broker };
-        let subjects = [Subject::Broker, side, Subject::Listener(name.clone()), Subject::Ip(ip)];
+        let side = LimitScope::Side { is_inter_broker: own.is_inter_broker };
+        let subjects =
+            [LimitScope::Broker, side, LimitScope::Listener(name.clone()), LimitScope::Ip(ip)];
         let [broker, side, listener, address] = &subjects;
         let (mut state, now) = (self.state(), Instant::now());
         if state.is_full(address, Some(*config.per_ip_overrides.get(&ip).unwrap_or(&config.per_ip)))
@@ -144,12 +144,12 @@ impl ConnectionQuota {
         }
         let is_exempt = own.is_inter_broker && config.listeners.len() > 1;
         let delay = state
-            .schedule(address, ip_rate.filter(|_| !is_exempt), now, WINDOW)
+            .charge_rate(address, ip_rate.filter(|_| !is_exempt), now, WINDOW)
             .ok_or(Rejection::IpRate)?;
         let rates =
             [(broker, config.limits.rate.filter(|_| !is_exempt)), (listener, own.limits.rate)];
         let pauses = rates.map(|(subject, rate)| {
-            state.schedule(subject, rate.map(|it| it as f64), now, Duration::MAX)
+            state.charge_rate(subject, rate.map(|it| it as f64), now, Duration::MAX)
         });
         subjects.iter().for_each(|subject| *state.counts.entry(subject.clone()).or_default() += 1);
         let pause = pauses.into_iter().flatten().max().unwrap_or_default();
@@ -162,15 +162,15 @@ impl ConnectionQuota {
 }
 
 impl State {
-    fn is_full(&self, subject: &Subject, limit: Option<usize>) -> bool {
+    fn is_full(&self, subject: &LimitScope, limit: Option<usize>) -> bool {
         limit.is_some_and(|limit| self.counts.get(subject).copied().unwrap_or(0) >= limit)
     }
 
     /// Charges a new connection to a connection rate limit, and returns how long to delay the
     /// connection. Charges nothing and returns `None` if the delay would exceed `delay_max`.
-    fn schedule(
+    fn charge_rate(
         &mut self,
-        subject: &Subject,
+        subject: &LimitScope,
         rate: Option<f64>,
         now: Instant,
         delay_max: Duration,
@@ -208,11 +208,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rate_holds_over_thirty_seconds_and_rejected_attempts_do_not_count() {
+    fn the_rate_is_enforced_over_thirty_seconds_and_ignores_rejected_attempts() {
         let (mut state, start) = (State::default(), Instant::now());
         let attempts = (0..30_000).map(|ms| start + Duration::from_millis(ms));
         let served = attempts.filter_map(|now| {
-            Some(now + state.schedule(&Subject::Broker, Some(10.0), now, WINDOW)?)
+            Some(now + state.charge_rate(&LimitScope::Broker, Some(10.0), now, WINDOW)?)
         });
         assert_eq!(served.filter(|at| *at <= start + Duration::from_secs(30)).count(), 310);
     }
@@ -221,8 +221,8 @@ mod tests {
     fn idle_addresses_are_forgotten() {
         let (mut state, start) = (State::default(), Instant::now());
         for index in 0..10_000_u32 {
-            let address = Subject::Ip(index.to_be_bytes().into());
-            state.schedule(&address, Some(1.0), start + WINDOW * index, WINDOW);
+            let address = LimitScope::Ip(index.to_be_bytes().into());
+            state.charge_rate(&address, Some(1.0), start + WINDOW * index, WINDOW);
         }
         assert!(state.schedules.len() < 100);
     }

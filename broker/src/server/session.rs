@@ -16,7 +16,7 @@ use authentication::server::{Exchange, INVALID_TOKEN, Step};
 use authentication::{Error, Mechanism};
 use bytes::Bytes;
 use config::SecurityProtocol;
-use grpc::auth::Proof;
+use grpc::auth::SecretHandle;
 use kafka::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
@@ -44,7 +44,7 @@ pub(super) struct Session {
     state: State,
     /// The mechanism of the last successful login.
     mechanism: Option<Mechanism>,
-    proof: Option<Proof>,
+    proof: Option<SecretHandle>,
 }
 
 enum State {
@@ -95,7 +95,7 @@ impl Session {
         Self { broker, caller, config, metrics, state, mechanism: None, proof: None }
     }
 
-    pub(super) fn is_open(&self) -> bool {
+    pub(super) fn is_authenticated(&self) -> bool {
         matches!(self.state, State::Open)
     }
 
@@ -105,7 +105,7 @@ impl Session {
 
     pub(super) fn permits_frame(&self, length: usize) -> bool {
         let has_sasl = || self.config.listener.security_protocol.has_sasl();
-        self.is_open()
+        self.is_authenticated()
             || (length <= LOGIN_FRAME_BYTES
                 && (!has_sasl() || length <= self.config.security.login_bytes_max))
     }
@@ -129,7 +129,7 @@ impl Session {
                 None
             }
             _ => Some(match std::mem::replace(&mut self.state, State::Closed) {
-                State::Exchange { login, raw: true } => self.raw_token(login, frame),
+                State::Exchange { login, raw: true } => self.handle_raw_token(login, frame),
                 State::Exchange { login, .. } if is(ApiKey::SaslAuthenticate) => {
                     self.authenticate(login, frame)
                 }
@@ -139,7 +139,8 @@ impl Session {
     }
 
     fn has_expired(&self) -> bool {
-        self.caller.has_session_expired() || self.proof.as_ref().is_some_and(Proof::is_retired)
+        self.caller.has_session_expired()
+            || self.proof.as_ref().is_some_and(SecretHandle::is_rotated_out)
     }
 
     fn handshake(&mut self, frame: &Bytes) -> Option<Action> {
@@ -187,7 +188,9 @@ impl Session {
                 return Some(Action::Close);
             }
             Some(it) if it.verifier.lacks_keys() => {
-                self.report("the keys from sasl.oauthbearer.jwks.endpoint.url are not loaded yet");
+                self.report_failure(
+                    "the keys from sasl.oauthbearer.jwks.endpoint.url are not loaded yet",
+                );
                 return Some(Action::Close);
             }
             Some(chosen) => Login::Client(chosen.clone(), chosen.verifier.start()),
@@ -196,7 +199,7 @@ impl Session {
         Some(respond(ErrorCode::None).map_or(Action::Close, Action::Respond))
     }
 
-    fn raw_token(&mut self, login: Login, token: &[u8]) -> Action {
+    fn handle_raw_token(&mut self, login: Login, token: &[u8]) -> Action {
         match self.step(login, token, true) {
             Ok(token) => {
                 let frame = [&(token.len() as u32).to_be_bytes()[..], &token].concat();
@@ -215,7 +218,7 @@ impl Session {
                 let lifetime = self
                     .caller
                     .session_time_left()
-                    .filter(|_| self.is_open())
+                    .filter(|_| self.is_authenticated())
                     .map(|left| (left.as_millis() as i64).max(1));
                 let response = SaslAuthenticateResponse {
                     auth_bytes: token.into(),
@@ -241,14 +244,14 @@ impl Session {
     fn step(&mut self, login: Login, token: &[u8], raw: bool) -> Result<Vec<u8>, Failure> {
         let (enabled, mut exchange) = match login {
             Login::Client(enabled, exchange) => (enabled, exchange),
-            Login::Broker => return self.open_for_broker(token).map(|()| Vec::new()),
+            Login::Broker => return self.complete_broker_login(token).map(|()| Vec::new()),
             Login::Failed(failure) => return Err(failure),
         };
         let lookup =
             |user: &str, mechanism| self.broker.image().scram_credential(user, mechanism).cloned();
         let (login, challenge) = match exchange.step(token, now_ms(), lookup) {
             Ok(Step::Authenticated { user, response, expires_ms }) => {
-                return self.open(&enabled, &user, expires_ms).map(|()| response);
+                return self.complete_user_login(&enabled, &user, expires_ms).map(|()| response);
             }
             Ok(Step::Challenge(challenge)) => (Login::Client(enabled, exchange), challenge),
             // For an invalid OAUTHBEARER token, send the error as a challenge, and fail the login
@@ -257,7 +260,7 @@ impl Session {
                 if let (Error::UnknownKey, Some(refresh)) = (&error, &enabled.key_refresh) {
                     refresh.request();
                 }
-                self.report(error);
+                self.report_failure(error);
                 (
                     Login::Failed(Failure { message: INVALID_TOKEN.into(), reason: None }),
                     INVALID_TOKEN.into(),
@@ -269,7 +272,7 @@ impl Session {
         Ok(challenge)
     }
 
-    fn open(
+    fn complete_user_login(
         &mut self,
         enabled: &EnabledMechanism,
         user: &str,
@@ -294,7 +297,7 @@ impl Session {
     /// inter-broker listener can change in a rolling restart. A cluster without a secret trusts the
     /// claimed broker id only on the inter-broker listener, after that listener's own
     /// authentication.
-    fn open_for_broker(&mut self, token: &[u8]) -> Result<(), Failure> {
+    fn complete_broker_login(&mut self, token: &[u8]) -> Result<(), Failure> {
         let has_logged_in = self.mechanism.is_some() && !self.has_expired();
         let is_trusted = self.config.is_inter_broker
             && (has_logged_in || !self.config.listener.security_protocol.has_sasl());
@@ -305,7 +308,7 @@ impl Session {
                 (proof.is_some() || is_trusted) && self.caller.authenticate_broker(*id)
             })
             .ok_or_else(|| Failure::new("not a broker of this cluster"))?;
-        self.broker.membership.images.connected(id);
+        self.broker.membership.images.on_broker_connected(id);
         self.caller.start_session(None);
         (self.state, self.proof) = (State::Open, proof);
         Ok(())
@@ -318,13 +321,13 @@ impl Session {
     fn fail(&mut self, reason: Option<String>, response: Option<Chunks>) -> Action {
         self.state = State::Closed;
         if let Some(reason) = reason {
-            self.report(reason);
+            self.report_failure(reason);
         }
         Action::Reject(response)
     }
 
     /// Counts and logs a failed authentication.
-    pub(super) fn report(&self, reason: impl Display) {
+    pub(super) fn report_failure(&self, reason: impl Display) {
         match self.mechanism {
             None => self.metrics.failed_authentications.increment(),
             Some(_) => self.metrics.failed_reauthentications.increment(),
@@ -359,7 +362,8 @@ impl Failure {
 fn decode<M: Message>(frame: &Bytes) -> Option<(RequestHeader, M)> {
     let mut body = Decoder::with_element_limit(frame.clone(), ORDINARY_REQUEST_ELEMENTS);
     let header = RequestHeader::decode(&mut body).ok()?;
-    kafka::find_served(header.api_key).filter(|served| served.has(header.api_version))?;
+    kafka::find_supported_api(header.api_key)
+        .filter(|served| served.supports_version(header.api_version))?;
     let request = M::decode(&mut body, header.api_version).ok()?;
     Some((header, request))
 }

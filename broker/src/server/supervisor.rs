@@ -11,23 +11,23 @@ use metadata::ClusterImage;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::listener::{self, Bound};
+use super::listener::{self, BoundListener};
 use super::quota::ConnectionQuota;
 use crate::blocking;
 use crate::broker::Broker;
-use crate::limits::Descriptors;
-use crate::network::Dynamic;
+use crate::limits::FileDescriptorBudget;
+use crate::network::DynamicConfigs;
 
 const RETRY_BACKOFF: Duration = Duration::from_secs(30);
 /// How long a starting broker waits to be unfenced before it serves its listeners anyway, so that
 /// tools can query why it is fenced.
 const UNFENCE_TIMEOUT: Duration = Duration::from_secs(3);
 
-struct Supervisor {
+struct ListenerSupervisor {
     broker: Arc<Broker>,
     quota: Arc<ConnectionQuota>,
     /// The ports that were bound at startup and are not served yet.
-    bound: Vec<Bound>,
+    bound: Vec<BoundListener>,
     running: BTreeMap<String, (Listener, JoinHandle<()>)>,
 }
 
@@ -36,23 +36,23 @@ struct Supervisor {
 /// Until then clients wait in the kernel's backlog, because librdkafka would trust a response
 /// without brokers or a controller. If this broker rejects the controllers' metadata, listeners
 /// open anyway so that `janus status` can report why.
-pub async fn serve(bound: Vec<Bound>, broker: Arc<Broker>) {
+pub async fn serve(bound: Vec<BoundListener>, broker: Arc<Broker>) {
     bound.iter().for_each(|it| tracing::info!("listening on {} ({})", it.address, it.name));
     tokio::select! {
         biased;
         () = wait_until_unfenced(&broker) => {}
-        () = broker.membership.rejection.halted() => {}
+        () = broker.membership.rejection.wait_for_controller_halt() => {}
     }
     let shared = broker.clone();
     tokio::spawn(async move { shared.sessions.expire_idle().await });
     let quota = Arc::new(ConnectionQuota::new(
         broker.network.subscribe(),
-        Descriptors::of_process().connections,
+        FileDescriptorBudget::of_process().connections,
     ));
     let mut supervisor =
-        Supervisor { broker: broker.clone(), quota, bound, running: BTreeMap::new() };
+        ListenerSupervisor { broker: broker.clone(), quota, bound, running: BTreeMap::new() };
     let mut images = broker.membership.images.changes();
-    let (mut applied, mut is_starting) = (Some(Dynamic::default()), true);
+    let (mut applied, mut is_starting) = (Some(DynamicConfigs::default()), true);
     loop {
         let wanted = broker.network.dynamic(&broker.image());
         let configured = if applied.as_ref() == Some(&wanted) {
@@ -85,14 +85,17 @@ pub async fn serve(bound: Vec<Bound>, broker: Arc<Broker>) {
     }
 }
 
-async fn apply(broker: Arc<Broker>, dynamic: Dynamic) -> Result<(), Box<dyn Error + Send + Sync>> {
+async fn apply(
+    broker: Arc<Broker>,
+    dynamic: DynamicConfigs,
+) -> Result<(), Box<dyn Error + Send + Sync>> {
     blocking::run(move || broker.network.apply(&dynamic)).await??;
     tracing::info!("applied the dynamic configuration of listeners and connection limits");
     Ok(())
 }
 
 /// Handles a dynamic configuration that fails at startup. Returns the listeners to keep closed.
-async fn fall_back(broker: Arc<Broker>, dynamic: Dynamic) -> BTreeSet<String> {
+async fn fall_back(broker: Arc<Broker>, dynamic: DynamicConfigs) -> BTreeSet<String> {
     let config = broker.network.config();
     let withheld = blocking::run(move || broker.network.fall_back(dynamic)).await;
     withheld.unwrap_or_else(|_| config.listeners.keys().cloned().collect())
@@ -100,7 +103,7 @@ async fn fall_back(broker: Arc<Broker>, dynamic: Dynamic) -> BTreeSet<String> {
 
 async fn wait_until_unfenced(broker: &Broker) {
     let membership = &broker.membership;
-    membership.images.first().await;
+    membership.images.wait_for_first().await;
     let is_unfenced = |image: &ClusterImage| {
         let registration = image.brokers.get(&broker.options.id);
         registration.is_some_and(|it| it.epoch == membership.epoch() && !it.fenced)
@@ -109,7 +112,7 @@ async fn wait_until_unfenced(broker: &Broker) {
     timeout(UNFENCE_TIMEOUT, changes.wait_for(|_| is_unfenced(&broker.image()))).await.ok();
 }
 
-impl Supervisor {
+impl ListenerSupervisor {
     async fn reconcile(&mut self, withheld: &BTreeSet<String>) -> io::Result<()> {
         let config = self.broker.network.config();
         for (name, (listener, task)) in std::mem::take(&mut self.running) {

@@ -10,7 +10,7 @@ use kafka::Request;
 use metadata::{BrokerId, TopicPartition};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::control::Images;
+use crate::control::ImagePublisher;
 use crate::peer::{PeerConnection, PeerError, PeerOptions};
 
 /// Maximum number of queued items per destination broker.
@@ -24,28 +24,28 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(7);
 const KEEP_ALIVE: Duration = Duration::from_secs(60);
 
 /// A request that consists of independent items.
-pub(super) trait Batched: Request<Response: Send> + Send + Sync + 'static {
+pub(super) trait BatchedRequest: Request<Response: Send> + Send + Sync + 'static {
     type Item: Send;
     type Result: Send;
     const VERSION: i16;
     const CONNECTIONS: usize;
 
-    fn of(items: Vec<Self::Item>) -> Self;
+    fn from_items(items: Vec<Self::Item>) -> Self;
 
     /// Returns one result per item, in the order of the items.
     fn results(response: Self::Response) -> Vec<Self::Result>;
 }
 
-type Job<R> = (<R as Batched>::Item, oneshot::Sender<<R as Batched>::Result>);
+type Job<R> = (<R as BatchedRequest>::Item, oneshot::Sender<<R as BatchedRequest>::Result>);
 
-pub(super) struct Channel<R: Batched> {
+pub(super) struct Channel<R: BatchedRequest> {
     peer: PeerOptions,
-    images: Images,
+    images: ImagePublisher,
     queues: Mutex<BTreeMap<BrokerId, mpsc::Sender<Job<R>>>>,
 }
 
-impl<R: Batched> Channel<R> {
-    pub(super) fn new(peer: PeerOptions, images: Images) -> Self {
+impl<R: BatchedRequest> Channel<R> {
+    pub(super) fn new(peer: PeerOptions, images: ImagePublisher) -> Self {
         Self { peer, images, queues: Mutex::default() }
     }
 
@@ -74,7 +74,7 @@ impl<R: Batched> Channel<R> {
             let (sender, jobs) = mpsc::channel(QUEUE);
             let jobs = Arc::new(tokio::sync::Mutex::new(jobs));
             for _ in 0..R::CONNECTIONS {
-                let link = Link {
+                let link = LazyConnection {
                     peer: self.peer.clone(),
                     images: self.images.clone(),
                     to,
@@ -90,7 +90,7 @@ impl<R: Batched> Channel<R> {
 
 /// Waits until one of the partitions is deleted, or its leader is not `leader`.
 pub(super) async fn leader_changed(
-    images: &Images,
+    images: &ImagePublisher,
     leader: Option<BrokerId>,
     partitions: &[TopicPartition],
 ) {
@@ -102,18 +102,20 @@ pub(super) async fn leader_changed(
     while is_unchanged() && changes.changed().await.is_ok() {}
 }
 
-/// One connection, opened when it is needed.
-struct Link {
+struct LazyConnection {
     peer: PeerOptions,
-    images: Images,
+    images: ImagePublisher,
     to: BrokerId,
     /// The connection, and the peer's broker epoch when it was opened. It is discarded once the
     /// peer has restarted.
     connection: Option<(Option<i64>, PeerConnection)>,
 }
 
-impl Link {
-    async fn run<R: Batched>(mut self, queue: Arc<tokio::sync::Mutex<mpsc::Receiver<Job<R>>>>) {
+impl LazyConnection {
+    async fn run<R: BatchedRequest>(
+        mut self,
+        queue: Arc<tokio::sync::Mutex<mpsc::Receiver<Job<R>>>>,
+    ) {
         loop {
             let mut jobs = Vec::new();
             let receive = async { queue.lock().await.recv_many(&mut jobs, BATCH).await };
@@ -122,13 +124,16 @@ impl Link {
                 Err(_) if self.connection.is_none() => continue,
                 _ => {}
             }
-            if let Err(error) = self.exchange::<R>(jobs).await {
+            if let Err(error) = self.send_batch::<R>(jobs).await {
                 tracing::debug!("{} to broker {} failed: {error}", R::NAME, self.to);
             }
         }
     }
 
-    async fn exchange<R: Batched>(&mut self, mut jobs: Vec<Job<R>>) -> Result<(), PeerError> {
+    async fn send_batch<R: BatchedRequest>(
+        &mut self,
+        mut jobs: Vec<Job<R>>,
+    ) -> Result<(), PeerError> {
         let epoch = self.images.load().brokers.get(&self.to).map(|it| it.epoch);
         let mut connection = match self.connection.take() {
             Some((opened_in, connection)) if opened_in == epoch => connection,
@@ -138,7 +143,7 @@ impl Link {
         // broker, and the original item must not arrive after that retry.
         jobs.retain(|(_, reply)| !reply.is_closed());
         let (items, replies): (Vec<_>, Vec<_>) = jobs.into_iter().unzip();
-        connection.send(&R::of(items), R::VERSION, RESPONSE_TIMEOUT).await?;
+        connection.send(&R::from_items(items), R::VERSION, RESPONSE_TIMEOUT).await?;
         let results = R::results(connection.receive::<R>(R::VERSION).await?);
         if results.len() != replies.len() {
             return Err(PeerError::Garbled(format!(

@@ -4,9 +4,9 @@
 //! stops being the transaction's coordinator. Fencing errors are retried too, because a replaced
 //! coordinator is unloaded by a metadata update.
 //!
-//! After a recovery of lost metadata, a missing partition may be restored from a stray (a log that
-//! is kept on disk but not served), with the transaction still open. So a missing partition counts
-//! as deleted only once no broker has a stray for it.
+//! After a recovery of lost metadata, a missing partition may be restored from a stray, with the
+//! transaction still open. So a missing partition counts as deleted only once no broker has a stray
+//! for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,10 +22,10 @@ use kafka::messages::write_txn_markers::{
 use metadata::{BrokerId, TopicPartition};
 use mutants::Mutant;
 use telemetry::Counter;
-use transaction_state::{Markers, Outcome};
+use transaction_state::{TaskResult, WriteMarkers};
 
-use super::channel::{Batched, Channel, leader_changed};
-use crate::control::Images;
+use super::channel::{BatchedRequest, Channel, leader_changed};
+use crate::control::ImagePublisher;
 use crate::groups::Groups;
 use crate::markers::{Requester, write_markers};
 use crate::peer::PeerOptions;
@@ -39,7 +39,7 @@ const FAILURES_BEFORE_WARNING: u32 = 32;
 /// missing from the metadata.
 const MISSING_BACKOFF: Duration = Duration::from_secs(1);
 
-impl Batched for WriteTxnMarkersRequest {
+impl BatchedRequest for WriteTxnMarkersRequest {
     type Item = WritableTxnMarker;
     type Result = WritableTxnMarkerResult;
     const VERSION: i16 = 2;
@@ -47,7 +47,7 @@ impl Batched for WriteTxnMarkersRequest {
     /// transaction markers.
     const CONNECTIONS: usize = 1;
 
-    fn of(markers: Vec<WritableTxnMarker>) -> Self {
+    fn from_items(markers: Vec<WritableTxnMarker>) -> Self {
         Self { markers }
     }
 
@@ -58,7 +58,7 @@ impl Batched for WriteTxnMarkersRequest {
 
 pub struct MarkerSender {
     me: BrokerId,
-    images: Images,
+    images: ImagePublisher,
     replicas: Arc<Replicas>,
     groups: Arc<Groups>,
     channel: Channel<WriteTxnMarkersRequest>,
@@ -76,7 +76,7 @@ pub struct Counters {
 
 /// The sorted partitions to which a transaction marker has yet to be written, and the number of
 /// failed attempts.
-struct Remaining {
+struct PendingPartitions {
     partitions: Vec<TopicPartition>,
     failures: u32,
 }
@@ -84,7 +84,7 @@ struct Remaining {
 impl MarkerSender {
     pub(super) fn new(
         peer: PeerOptions,
-        images: Images,
+        images: ImagePublisher,
         replicas: Arc<Replicas>,
         groups: Arc<Groups>,
     ) -> Self {
@@ -92,23 +92,23 @@ impl MarkerSender {
         Self { me, images, replicas, groups, channel, counters: Counters::default() }
     }
 
-    pub(super) async fn send(self: Arc<Self>, markers: Markers) -> Outcome {
+    pub(super) async fn send(self: Arc<Self>, markers: WriteMarkers) -> TaskResult {
         let partitions = markers.partitions.iter().cloned();
         let partitions =
             partitions.map(|(topic, partition)| TopicPartition { topic, partition }).collect();
-        let mut next = Some(Remaining { partitions, failures: 0 });
+        let mut next = Some(PendingPartitions { partitions, failures: 0 });
         // Each leader is retried independently, so that an unreachable one does not delay the
         // consumers of other partitions.
         let mut attempts = FuturesUnordered::new();
-        while let Some(Remaining { partitions, failures }) = next {
+        while let Some(PendingPartitions { partitions, failures }) = next {
             let (by_leader, missing) = self.by_leader(partitions);
             for (leader, partitions) in by_leader {
-                let remaining = Remaining { partitions, failures };
+                let remaining = PendingPartitions { partitions, failures };
                 attempts.push(self.attempt(&markers, leader, remaining).left_future());
             }
             if !missing.is_empty() && markers.inherited && self.images.load().was_recovered() {
-                let remaining = Remaining { partitions: missing, failures };
-                attempts.push(self.keep_restorable(&markers, remaining).right_future());
+                let remaining = PendingPartitions { partitions: missing, failures };
+                attempts.push(self.retry_missing_if_restorable(&markers, remaining).right_future());
             }
             next = attempts
                 .next()
@@ -120,7 +120,7 @@ impl MarkerSender {
             (false, false) => self.counters.aborted.increment(),
             (false, true) => self.counters.timed_out.increment(),
         }
-        Outcome::Markers(markers.transactional_id.clone())
+        TaskResult::Markers(markers.transactional_id.clone())
     }
 
     /// Groups the partitions by leader. Those missing from the metadata are returned separately.
@@ -143,11 +143,16 @@ impl MarkerSender {
     /// Handles partitions that need a transaction marker but are missing from the metadata. If
     /// every broker confirms that it has no log for them, returns an empty list. Otherwise backs
     /// off and returns the partitions for a retry.
-    async fn keep_restorable(&self, markers: &Markers, remaining: Remaining) -> Remaining {
-        let Remaining { partitions, failures } = remaining;
+    async fn retry_missing_if_restorable(
+        &self,
+        markers: &WriteMarkers,
+        remaining: PendingPartitions,
+    ) -> PendingPartitions {
+        let PendingPartitions { partitions, failures } = remaining;
         let brokers: Vec<BrokerId> = self.images.load().brokers.keys().copied().collect();
         for broker in brokers {
-            let result = self.request(broker, writable(&markers.marker, &partitions), &[]).await;
+            let result =
+                self.request(broker, to_writable_marker(&markers.marker, &partitions), &[]).await;
             let is_unknown = |result: WritableTxnMarkerResult| {
                 let mut results = result.topics.iter().flat_map(|it| &it.partitions);
                 results.all(|it| it.error_code == ErrorCode::UnknownTopicOrPartition.code())
@@ -166,20 +171,20 @@ impl MarkerSender {
                 );
             }
             tokio::time::sleep(MISSING_BACKOFF).await;
-            return Remaining { partitions, failures: failures.saturating_add(1) };
+            return PendingPartitions { partitions, failures: failures.saturating_add(1) };
         }
-        Remaining { partitions: Vec::new(), failures }
+        PendingPartitions { partitions: Vec::new(), failures }
     }
 
     /// Makes one attempt to send a transaction marker to a partition leader. Backs off before
     /// returning if any partition failed.
     async fn attempt(
         &self,
-        markers: &Markers,
+        markers: &WriteMarkers,
         leader: Option<BrokerId>,
-        remaining: Remaining,
-    ) -> Remaining {
-        let Remaining { mut partitions, failures } = remaining;
+        remaining: PendingPartitions,
+    ) -> PendingPartitions {
+        let PendingPartitions { mut partitions, failures } = remaining;
         let error = match self.write(markers, leader, &partitions).await {
             Ok(result) => remove_written(&mut partitions, &result),
             Err(code) => code,
@@ -196,20 +201,21 @@ impl MarkerSender {
             let backoff = Duration::from_millis(1 << failures.min(BACKOFF_DOUBLINGS));
             let changed = leader_changed(&self.images, leader, &partitions);
             if tokio::time::timeout(backoff, changed).await.is_ok() {
-                return Remaining { partitions, failures: 0 };
+                return PendingPartitions { partitions, failures: 0 };
             }
         }
-        Remaining { partitions, failures: failures.saturating_add(1) }
+        PendingPartitions { partitions, failures: failures.saturating_add(1) }
     }
 
     async fn write(
         &self,
-        markers: &Markers,
+        markers: &WriteMarkers,
         leader: Option<BrokerId>,
         partitions: &[TopicPartition],
     ) -> Result<WritableTxnMarkerResult, ErrorCode> {
         let leader = leader.ok_or(ErrorCode::LeaderNotAvailable)?;
-        let result = self.request(leader, writable(&markers.marker, partitions), partitions).await;
+        let result =
+            self.request(leader, to_writable_marker(&markers.marker, partitions), partitions).await;
         result
             .filter(|it| it.producer_id == markers.marker.producer_id)
             .ok_or(ErrorCode::NetworkException)
@@ -226,14 +232,15 @@ impl MarkerSender {
         if broker != self.me {
             return self.channel.call(broker, led, marker).await;
         }
-        let (request, image) = (WriteTxnMarkersRequest::of(vec![marker]), self.images.load());
+        let (request, image) =
+            (WriteTxnMarkersRequest::from_items(vec![marker]), self.images.load());
         let response =
             write_markers(&self.replicas, &self.groups, &image, request, Requester::Coordinator);
         response.await.markers.pop()
     }
 }
 
-fn writable(
+fn to_writable_marker(
     marker: &coordinator_state::Marker,
     partitions: &[TopicPartition],
 ) -> WritableTxnMarker {

@@ -26,15 +26,15 @@ use futures::FutureExt;
 use kafka::ErrorCode;
 use metadata::TopicPartition;
 use tokio::sync::mpsc;
-use transaction_state::{Call, Config, Coordinator, Outcome};
+use transaction_state::{Config, Coordinator, Task, TaskResult};
 
 pub use self::marker_fence::MarkerFence;
 pub use self::marker_sender::MarkerSender;
 pub use self::shards::Shards;
-pub use self::state_topic::{is_enabled, state_partition, state_topic};
-pub use self::verifier::{Verification, Verifier};
+pub use self::state_topic::{is_enabled, state_partition, state_topic_spec};
+pub use self::verifier::{ProducerToVerify, Verifier};
 use crate::control::Membership;
-use crate::coordinator::Calls;
+use crate::coordinator::CallLauncher;
 use crate::groups::Groups;
 use crate::peer::PeerOptions;
 use crate::producer_ids::ProducerIds;
@@ -70,16 +70,16 @@ impl Transactions {
         let marker_sender =
             Arc::new(MarkerSender::new(peer.clone(), images.clone(), replicas.clone(), groups));
         let sender = marker_sender.clone();
-        let calls: Calls<Coordinator> = Arc::new(move |call| match call {
-            Call::Markers(markers) => sender.clone().send(markers).boxed(),
-            Call::ProducerId(id) => {
+        let calls: CallLauncher<Coordinator> = Arc::new(move |call| match call {
+            Task::Markers(markers) => sender.clone().send(markers).boxed(),
+            Task::ProducerId(id) => {
                 let (producer_ids, membership) = (producer_ids.clone(), membership.clone());
                 Box::pin(async move {
                     let next = tokio::time::timeout(
                         PRODUCER_ID_TIMEOUT,
                         producer_ids.next(me, &membership),
                     );
-                    Outcome::ProducerId(
+                    TaskResult::ProducerId(
                         id,
                         next.await.unwrap_or(Err(ErrorCode::CoordinatorLoadInProgress)),
                     )
@@ -94,7 +94,7 @@ impl Transactions {
     /// Checks that partitions belong to a producer's transaction. See [`Verifier::verify`].
     pub async fn verify(
         &self,
-        verification: &Verification,
+        verification: &ProducerToVerify,
         partitions: &[TopicPartition],
     ) -> Vec<ErrorCode> {
         self.verifier.verify(verification, partitions).await
@@ -104,7 +104,7 @@ impl Transactions {
     /// [`Verifier::verify_offsets`].
     pub async fn verify_offsets(
         &self,
-        verification: &Verification,
+        verification: &ProducerToVerify,
         group_id: &str,
     ) -> Result<u64, ErrorCode> {
         self.verifier.verify_offsets(verification, group_id).await

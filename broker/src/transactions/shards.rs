@@ -10,27 +10,27 @@ use kafka::messages::add_partitions_to_txn::{
 };
 use tokio::sync::mpsc;
 use transaction_state::{
-    Config, Coordinator, Filter, Gauges, Listed, Metadata, Name, Operation, Partitions, Producer,
-    Protocol, Reply, Request, Response,
+    Config, Coordinator, Filter, Gauges, ListedTransaction, Metadata, Name, Operation, Partitions,
+    Producer, Protocol, Reply, Request, Response,
 };
 
 use super::state_topic::{is_enabled, state_partition};
-use crate::control::Images;
-use crate::coordinator::{Calls, Runtime};
+use crate::control::ImagePublisher;
+use crate::coordinator::{CallLauncher, Runtime};
 use crate::replica::{LeadershipChange, Partition, is_internal};
 
 pub struct Shards {
     config: Config,
-    images: Images,
+    images: ImagePublisher,
     runtime: Runtime<Coordinator>,
 }
 
 impl Shards {
     pub(super) fn new(
         config: Config,
-        images: Images,
+        images: ImagePublisher,
         damaged: mpsc::Sender<Arc<Partition>>,
-        calls: Calls<Coordinator>,
+        calls: CallLauncher<Coordinator>,
     ) -> Self {
         let runtime = Runtime::new(config.clone(), images.clone(), damaged, calls);
         Self { config, images, runtime }
@@ -38,8 +38,8 @@ impl Shards {
 
     /// Loads or unloads the state of one `__transaction_state` partition (a shard) when its
     /// leadership changes.
-    pub fn follow(&self, change: LeadershipChange) {
-        self.runtime.follow(change);
+    pub fn on_leadership_change(&self, change: LeadershipChange) {
+        self.runtime.on_leadership_change(change);
     }
 
     /// Runs a client's operation, and returns the id and epoch that the producer continues with.
@@ -123,7 +123,7 @@ impl Shards {
 
     /// Lists the transactions that match `filter`. Fails while any `__transaction_state` partition
     /// is loading, because tools would report an omitted transaction as hanging.
-    pub async fn list(&self, filter: Filter) -> Result<Vec<Listed>, ErrorCode> {
+    pub async fn list(&self, filter: Filter) -> Result<Vec<ListedTransaction>, ErrorCode> {
         let mut all = Vec::new();
         for reply in self.runtime.call_all(Request::List(filter)).await {
             match reply {

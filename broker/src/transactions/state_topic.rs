@@ -20,7 +20,7 @@ pub fn state_partition<'a>(image: &'a ClusterImage, id: &str) -> Option<&'a Part
 }
 
 /// Returns the partition count, replication factor and configs for creating `__transaction_state`.
-pub fn state_topic(settings: &Settings) -> (i32, i16, BTreeMap<String, String>) {
+pub fn state_topic_spec(settings: &Settings) -> (i32, i16, BTreeMap<String, String>) {
     // Cap the default replication factor at `offsets.topic.replication.factor`, and the default
     // minimum ISR at the resulting factor. A small cluster that was set up without transactions
     // usually lowers only the offsets topic's setting.

@@ -16,11 +16,11 @@ use partition_log::TransactionalWrite;
 use telemetry::Counter;
 use transaction_state::Protocol;
 
-use super::channel::{Batched, Channel};
+use super::channel::{BatchedRequest, Channel};
 use super::shards::Shards;
 use super::state_topic::{is_enabled, state_partition};
 use crate::clock::now_ms;
-use crate::control::Images;
+use crate::control::ImagePublisher;
 use crate::peer::PeerOptions;
 use crate::replica::{Partition, Replicas};
 
@@ -29,7 +29,7 @@ const TIMEOUT: Duration = Duration::from_secs(6);
 /// no real guard.
 const NO_GUARD: u64 = u64::MAX;
 
-impl Batched for AddPartitionsToTxnRequest {
+impl BatchedRequest for AddPartitionsToTxnRequest {
     type Item = AddPartitionsToTxnTransaction;
     type Result = AddPartitionsToTxnResult;
     const VERSION: i16 = 5;
@@ -37,7 +37,7 @@ impl Batched for AddPartitionsToTxnRequest {
     /// blocks its connection until its slowest transaction is done.
     const CONNECTIONS: usize = 3;
 
-    fn of(transactions: Vec<AddPartitionsToTxnTransaction>) -> Self {
+    fn from_items(transactions: Vec<AddPartitionsToTxnTransaction>) -> Self {
         Self { transactions, ..Default::default() }
     }
 
@@ -48,7 +48,7 @@ impl Batched for AddPartitionsToTxnRequest {
 
 /// The transactional producer whose write is verified.
 #[derive(Clone, Debug)]
-pub struct Verification {
+pub struct ProducerToVerify {
     pub transactional_id: Str,
     pub producer_id: i64,
     pub producer_epoch: i16,
@@ -60,7 +60,7 @@ pub struct Verification {
 
 pub struct Verifier {
     me: BrokerId,
-    images: Images,
+    images: ImagePublisher,
     replicas: Arc<Replicas>,
     shards: Arc<Shards>,
     channel: Channel<AddPartitionsToTxnRequest>,
@@ -71,7 +71,7 @@ pub struct Verifier {
 impl Verifier {
     pub(super) fn new(
         peer: PeerOptions,
-        images: Images,
+        images: ImagePublisher,
         replicas: Arc<Replicas>,
         shards: Arc<Shards>,
     ) -> Self {
@@ -83,7 +83,7 @@ impl Verifier {
     /// in order. The caller must first obtain each log's verification guard (KIP-890).
     pub(super) async fn verify(
         &self,
-        verification: &Verification,
+        verification: &ProducerToVerify,
         partitions: &[TopicPartition],
     ) -> Vec<ErrorCode> {
         let mut codes = self
@@ -113,7 +113,7 @@ impl Verifier {
     /// the verification guard (KIP-890) for the append.
     pub(super) async fn verify_offsets(
         &self,
-        verification: &Verification,
+        verification: &ProducerToVerify,
         group_id: &str,
     ) -> Result<u64, ErrorCode> {
         let image = self.images.load();
@@ -148,7 +148,7 @@ impl Verifier {
 
     async fn query_coordinator(
         &self,
-        verification: &Verification,
+        verification: &ProducerToVerify,
         partitions: &[TopicPartition],
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
         let image = self.images.load();
@@ -178,7 +178,7 @@ impl Verifier {
         // transaction.
         let is_replaced = |id| {
             !verification.add
-                && self.marker_epoch(&image, id, verification.producer_id)
+                && self.last_marker_coordinator_epoch(&image, id, verification.producer_id)
                     > Some(state.leader_epoch)
         };
         let results = result.topic_results.iter().flat_map(|it| &it.results_by_partition);
@@ -192,7 +192,7 @@ impl Verifier {
     }
 
     /// The coordinator epoch of the producer's last marker in a partition.
-    fn marker_epoch(
+    fn last_marker_coordinator_epoch(
         &self,
         image: &ClusterImage,
         id: &TopicPartition,
@@ -205,7 +205,7 @@ impl Verifier {
 }
 
 fn request(
-    verification: &Verification,
+    verification: &ProducerToVerify,
     partitions: &[TopicPartition],
 ) -> AddPartitionsToTxnTransaction {
     let topics =

@@ -10,5 +10,5 @@ mod report;
 mod restore;
 
 pub use protocol::{StraysRequest, StraysResponse};
-pub use report::{Halted, Offline, Reason, Report, Selection, Stray, StrayId};
+pub use report::{HaltedFollower, OfflineReplicaInfo, Reason, Report, Selection, Stray, StrayId};
 pub use restore::{ExistingTopic, Plan, PlanError, RestoreOptions, Source, plan_restore};

@@ -1,5 +1,5 @@
-//! JanusStrays, a Janus-specific API for managing strays (logs kept on disk but not served). Its
-//! messages are JSON in a Kafka frame, so that a tool needs only a bootstrap address.
+//! JanusStrays, a Janus-specific API for managing strays. Its messages are JSON in a Kafka frame,
+//! so that a tool needs only a bootstrap address.
 //!
 //! ApiVersions does not list this API. Every broker that lists the feature `janus.version` supports
 //! it.
@@ -15,18 +15,16 @@ use crate::report::{Report, StrayId};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StraysRequest {
     List,
-    /// Requests the same report as `List`, with only a count of the strays (logs kept but not
-    /// served).
+    /// Requests the same report as `List`, with only a count of the strays.
     Status,
     Delete(StrayId),
     /// Resumes a follower that stopped replicating because its leader lacks committed records. The
-    /// follower first moves those records to a stray (a log that is kept but not served).
+    /// follower first moves those records to a stray.
     Resume {
         topic_id: Uuid,
         partition: i32,
     },
-    /// Designates a stray (a log that is kept but not served) as a partition's log in `topic`,
-    /// which is about to be created.
+    /// Designates a stray as a partition's log in `topic`, which is about to be created.
     Adopt {
         stray: StrayId,
         topic: String,
@@ -40,8 +38,8 @@ pub enum StraysRequest {
         replicas: Vec<Vec<i32>>,
     },
     /// Makes the broker the leader of an existing partition, and replaces the partition's records.
-    /// They come from `stray` (a log that is kept but not served) or, if that is `None`, from the
-    /// broker's follower replica that has stopped replicating.
+    /// They come from `stray` or, if that is `None`, from the broker's follower replica that has
+    /// stopped replicating.
     Replace {
         topic_id: Uuid,
         partition: i32,

@@ -1,5 +1,5 @@
-//! A broker's report of its strays (logs kept but not served), its followers that have stopped
-//! replicating, and its offline replicas.
+//! A broker's report of its strays, its followers that have stopped replicating, and its offline
+//! replicas.
 
 use std::fmt;
 
@@ -15,8 +15,8 @@ pub struct Report {
     /// The logs that the broker keeps but does not serve. Filled only in the response to
     /// [`crate::StraysRequest::List`].
     pub strays: Vec<Stray>,
-    pub halted: Vec<Halted>,
-    pub offline: Vec<Offline>,
+    pub halted: Vec<HaltedFollower>,
+    pub offline: Vec<OfflineReplicaInfo>,
     /// The log directories whose replicas reject writes for lack of space.
     #[serde(default)]
     pub full_directories: Vec<String>,
@@ -63,8 +63,7 @@ impl Stray {
     }
 }
 
-/// Identifies a stray (a log that is kept but not served) on its broker. The broker only looks the
-/// id up, and never uses it as a path.
+/// Identifies a stray on its broker. The broker only looks the id up, and never uses it as a path.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct StrayId {
     pub topic_id: Option<Uuid>,
@@ -73,7 +72,7 @@ pub struct StrayId {
     pub log_dir: String,
 }
 
-/// Why records became a stray, a log that is kept on disk but not served.
+/// Why records became a stray.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Reason {
@@ -93,9 +92,9 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// Whether a stray (a log that is kept but not served) with this reason is served again when
-    /// its partition is assigned to the broker.
-    pub fn returns(self) -> bool {
+    /// Whether a stray with this reason is served again when its partition is assigned to the
+    /// broker.
+    pub fn is_auto_restored(self) -> bool {
         matches!(self, Self::Unassigned | Self::Unknown)
     }
 }
@@ -114,7 +113,7 @@ impl fmt::Display for Reason {
 
 /// A follower that stopped replicating because its leader lacks committed records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Halted {
+pub struct HaltedFollower {
     pub topic: String,
     pub partition: i32,
     pub topic_id: Uuid,
@@ -127,15 +126,14 @@ pub struct Halted {
 
 /// A replica whose log is missing or does not open.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Offline {
+pub struct OfflineReplicaInfo {
     pub topic: String,
     pub partition: i32,
     pub topic_id: Uuid,
     pub error: String,
 }
 
-/// A user-supplied filter that selects strays (logs kept but not served) or replicas. The default
-/// matches all.
+/// A user-supplied filter that selects strays or replicas. The default matches all.
 #[derive(Clone, Debug, Default)]
 pub struct Selection {
     /// The topic name, or the directory name of one log, to match.
@@ -146,21 +144,21 @@ pub struct Selection {
 }
 
 impl Selection {
-    pub fn has_stray(&self, broker: i32, stray: &Stray) -> bool {
+    pub fn matches_stray(&self, broker: i32, stray: &Stray) -> bool {
         [&stray.topic, &stray.name]
             .iter()
-            .any(|name| self.has(broker, name, stray.topic_id, stray.partition))
+            .any(|name| self.matches(broker, name, stray.topic_id, stray.partition))
     }
 
-    pub fn has_halted(&self, broker: i32, halted: &Halted) -> bool {
-        self.has(broker, &halted.topic, Some(halted.topic_id), halted.partition)
+    pub fn matches_halted(&self, broker: i32, halted: &HaltedFollower) -> bool {
+        self.matches(broker, &halted.topic, Some(halted.topic_id), halted.partition)
     }
 
-    pub fn has_offline(&self, broker: i32, offline: &Offline) -> bool {
-        self.has(broker, &offline.topic, Some(offline.topic_id), offline.partition)
+    pub fn matches_offline(&self, broker: i32, offline: &OfflineReplicaInfo) -> bool {
+        self.matches(broker, &offline.topic, Some(offline.topic_id), offline.partition)
     }
 
-    fn has(&self, broker: i32, name: &str, topic_id: Option<Uuid>, partition: i32) -> bool {
+    fn matches(&self, broker: i32, name: &str, topic_id: Option<Uuid>, partition: i32) -> bool {
         self.name.as_ref().is_none_or(|it| it == name)
             && self.topic_id.is_none_or(|it| Some(it) == topic_id)
             && self.partition.is_none_or(|it| it == partition)

@@ -1,6 +1,5 @@
 //! Plans a restore: the requests that make records readable again at their original offsets. The
-//! records come from strays (logs kept but not served) or from followers that have stopped
-//! replicating.
+//! records come from strays or from followers that have stopped replicating.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,8 +40,7 @@ pub struct Source {
     pub partition: i32,
     pub start_offset: i64,
     pub end_offset: i64,
-    /// The stray (a log that is kept but not served) to restore from, or `None` if the source is a
-    /// follower that stopped replicating.
+    /// The stray to restore from, or `None` if the source is a follower that stopped replicating.
     pub stray: Option<Stray>,
     topic: String,
     topic_id: Option<Uuid>,
@@ -98,7 +96,7 @@ pub fn plan_restore(
     topics: &[ExistingTopic],
     options: &RestoreOptions,
 ) -> Result<Plan, PlanError> {
-    let mut sources = select(reports, selection, options);
+    let mut sources = select_sources(reports, selection, options);
     sources.sort_by_key(|it| (it.partition, Reverse(it.rank()), it.start_offset, it.broker));
     let first = sources.first().ok_or(PlanError::NothingSelected)?;
     if sources.iter().any(|it| it.topic_id != first.topic_id) {
@@ -138,7 +136,7 @@ pub fn plan_restore(
         } else if partition > next && !allow_missing {
             return Err(PlanError::Missing(next));
         } else if partition >= existing {
-            replicas.resize(partition as usize + 1, plan.create(copies));
+            replicas.resize(partition as usize + 1, plan.plan_partition_creation(copies));
         } else if options.replace {
             let stray = best.stray.as_ref().map(Stray::id);
             plan.requests
@@ -164,11 +162,11 @@ impl Plan {
 
     /// Plans the creation of a partition from its surviving logs (`copies`, best first). Returns
     /// the ids of the brokers that become its replicas.
-    fn create(&mut self, copies: &[Source]) -> Vec<i32> {
+    fn plan_partition_creation(&mut self, copies: &[Source]) -> Vec<i32> {
         let (mut replicas, mut seen) = (Vec::new(), BTreeSet::new());
         for copy in copies.iter().filter(|it| seen.insert(it.broker)) {
             let Some(stray) = &copy.stray else { continue };
-            if !stray.reason.returns() || stray.topic_id != Some(self.topic_id) {
+            if !stray.reason.is_auto_restored() || stray.topic_id != Some(self.topic_id) {
                 if (copy.rank(), copy.start_offset) != (copies[0].rank(), copies[0].start_offset) {
                     continue;
                 }
@@ -183,16 +181,15 @@ impl Plan {
 }
 
 /// Collects the logs that match `selection`, as sources for a restore. Prefers followers that
-/// stopped replicating over strays (logs kept but not served), which may be from an earlier
-/// incident.
-fn select(
+/// stopped replicating over strays, which may be from an earlier incident.
+fn select_sources(
     reports: &BTreeMap<i32, Report>,
     selection: &Selection,
     options: &RestoreOptions,
 ) -> Vec<Source> {
     let (mut halted, mut strays) = (Vec::new(), Vec::new());
     for (&broker, report) in reports {
-        for it in report.halted.iter().filter(|it| selection.has_halted(broker, it)) {
+        for it in report.halted.iter().filter(|it| selection.matches_halted(broker, it)) {
             halted.push(Source {
                 broker,
                 partition: it.partition,
@@ -204,7 +201,7 @@ fn select(
                 last_epoch: it.last_epoch,
             });
         }
-        for it in report.strays.iter().filter(|it| selection.has_stray(broker, it)) {
+        for it in report.strays.iter().filter(|it| selection.matches_stray(broker, it)) {
             let is_named = selection.name.as_ref() == Some(&it.name);
             if options.replace && it.reason == Reason::Corrupt && !is_named {
                 continue;
@@ -230,9 +227,8 @@ mod tests {
 
     const ID: Uuid = Uuid::from_u128(7);
 
-    /// Plans a restore from strays (logs kept but not served), given as (broker, partition, end
-    /// offset). If `existing` is set, the metadata has a one-partition topic `orders` with that
-    /// topic id.
+    /// Plans a restore from strays, given as (broker, partition, end offset). If `existing` is set,
+    /// the metadata has a one-partition topic `orders` with that topic id.
     fn plan(
         strays: &[(i32, i32, i64)],
         existing: Option<Uuid>,

@@ -31,8 +31,8 @@ mod timers;
 mod transitions;
 
 pub use config::Config;
-pub use list::{Filter, IdPattern, Listed};
-pub use messages::{Call, Markers, Operation, Outcome, Reply, Request, Response};
+pub use list::{Filter, IdPattern, ListedTransaction};
+pub use messages::{Operation, Reply, Request, Response, Task, TaskResult, WriteMarkers};
 pub use metadata::{Metadata, Name, Partitions, Producer, Protocol, State, by_topic};
 pub use records::RecordError;
 pub use shard::{Coordinator, Gauges};

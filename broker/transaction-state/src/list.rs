@@ -14,7 +14,7 @@ const TRANSIENT_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 const COMPILED_PATTERN_BYTES_MAX: usize = 2 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Listed {
+pub struct ListedTransaction {
     pub transactional_id: Name,
     pub producer_id: i64,
     pub state: State,
@@ -44,13 +44,18 @@ impl Filter {
         (filter, unknown.map(Str::from).collect())
     }
 
-    pub(crate) fn apply(&self, id: &Name, metadata: &Metadata, wall_ms: i64) -> Option<Listed> {
+    pub(crate) fn apply(
+        &self,
+        id: &Name,
+        metadata: &Metadata,
+        wall_ms: i64,
+    ) -> Option<ListedTransaction> {
         let (producer_id, state) = (metadata.producer.id, metadata.state);
         let duration_ms = wall_ms.saturating_sub(metadata.start_ms);
         let matches = self.states.contains(&state)
             && (self.producer_ids.is_empty() || self.producer_ids.contains(&producer_id))
             && (self.longer_than_ms < 0 || duration_ms > self.longer_than_ms);
-        matches.then(|| Listed { transactional_id: id.clone(), producer_id, state })
+        matches.then(|| ListedTransaction { transactional_id: id.clone(), producer_id, state })
     }
 }
 

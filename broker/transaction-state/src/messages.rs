@@ -4,7 +4,7 @@ use coordinator_state::Marker;
 use kafka::ErrorCode;
 
 use crate::config::Config;
-use crate::list::{Filter, Listed};
+use crate::list::{Filter, ListedTransaction};
 use crate::metadata::{Metadata, Name, Partitions, Producer, Protocol};
 
 /// The longest transactional id that the key of a `__transaction_state` record can hold.
@@ -72,20 +72,20 @@ pub enum Response {
     /// The response to `Verify`: the partitions that are not part of the transaction.
     Missing(Partitions),
     Described(Metadata),
-    Listed(Vec<Listed>),
+    Listed(Vec<ListedTransaction>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Call {
+pub enum Task {
     /// Allocates an unused producer id for this transactional id.
     ProducerId(Name),
-    Markers(Markers),
+    Markers(WriteMarkers),
 }
 
 /// A request to write a transaction marker. It completes when the marker is replicated in every
 /// listed partition that still exists.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Markers {
+pub struct WriteMarkers {
     pub transactional_id: Name,
     pub marker: Marker,
     pub partitions: Partitions,
@@ -97,10 +97,10 @@ pub struct Markers {
     pub inherited: bool,
 }
 
-/// The result of a [`Call`], a task that the broker runs for the coordinator. Each variant
-/// corresponds to the `Call` variant of the same name.
+/// The result of a [`Task`], a task that the broker runs for the coordinator. Each variant
+/// corresponds to the `Task` variant of the same name.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum TaskResult {
     ProducerId(Name, Result<i64, ErrorCode>),
     Markers(Name),
 }

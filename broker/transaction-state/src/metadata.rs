@@ -49,7 +49,7 @@ pub enum Protocol {
 }
 
 impl Protocol {
-    pub(crate) fn of(transaction_version: i16) -> Self {
+    pub(crate) fn from_transaction_version(transaction_version: i16) -> Self {
         if transaction_version >= Self::EpochBump as i16 { Self::EpochBump } else { Self::Classic }
     }
 }

@@ -76,7 +76,7 @@ pub(crate) fn decode_value(id: &Name, value: &Bytes) -> Result<Metadata, RecordE
         start_ms: value.transaction_start_timestamp_ms,
         partitions,
         updated_ms: value.transaction_last_update_timestamp_ms,
-        protocol: Protocol::of(value.client_transaction_version),
+        protocol: Protocol::from_transaction_version(value.client_transaction_version),
         previous_producer_id: value.previous_producer_id,
         next_producer_id: Some(value.next_producer_id).filter(|id| *id >= 0 && state.is_prepared()),
         bumped_from: None,

@@ -10,18 +10,18 @@ use std::mem::take;
 
 use bytes::Bytes;
 use coordinator_state::{
-    Batch, Marker, Moment, Record, Rejection, Replayed, ReplyToken, Shard, Write, WriteError,
-    WriteId,
+    BatchKind, EventContext, Marker, Record, Rejection, ReplayedRecord, ReplyToken, Shard, Write,
+    WriteError, WriteId,
 };
 use kafka::ErrorCode;
 use mutants::Mutant;
 
 use crate::config::Config;
-use crate::messages::{Call, Markers, Operation, Outcome, Reply, Request, Response};
+use crate::messages::{Operation, Reply, Request, Response, Task, TaskResult, WriteMarkers};
 use crate::metadata::{Metadata, Name, Protocol, State};
 use crate::records::{self, RecordError};
 use crate::timers::{Timer, Timers};
-use crate::transitions::{self, Decision, Inputs};
+use crate::transitions::{self, Decision, TransitionInputs};
 
 const TRANSACTION_VERSION: &str = "transaction.version";
 /// How long a request waits for the log write, transaction markers or producer id allocation that
@@ -41,16 +41,16 @@ const ONGOING_RECORD_BYTES_MAX: usize = 512 << 10;
 const EXPIRATIONS_MAX: usize = 1_000;
 const EXPIRATION_PAUSE_MS: i64 = 1_000;
 
-type Effects = coordinator_state::Effects<Reply, Call>;
+type Effects = coordinator_state::Effects<Reply, Task>;
 
 #[derive(Debug)]
 pub struct Coordinator {
     config: Config,
     ids: BTreeMap<Name, Metadata>,
-    busy: BTreeMap<Name, Busy>,
+    busy: BTreeMap<Name, OperationQueue>,
     /// The transactional ids whose ongoing transaction was loaded from the log.
     inherited: BTreeSet<Name>,
-    writes: BTreeMap<WriteId, Change>,
+    writes: BTreeMap<WriteId, MetadataUpdate>,
     last_write: u64,
     /// The estimated memory used by transaction metadata, both current (`ids`) and being written
     /// (`writes`).
@@ -62,7 +62,7 @@ pub struct Coordinator {
 }
 
 #[derive(Debug, Default)]
-struct Busy {
+struct OperationQueue {
     /// The request that gets its reply when the current write is replicated.
     writer: Option<ReplyToken>,
     queue: VecDeque<(Option<ReplyToken>, Operation)>,
@@ -70,7 +70,7 @@ struct Busy {
 
 /// An update of a transactional id's metadata, which takes effect once its record is replicated.
 #[derive(Debug)]
-struct Change {
+struct MetadataUpdate {
     id: Name,
     /// The transactional id's metadata after the write; `None` if the write expires the id.
     next: Option<Metadata>,
@@ -88,8 +88,8 @@ impl Shard for Coordinator {
     type Config = Config;
     type Request = Request;
     type Reply = Reply;
-    type Call = Call;
-    type Outcome = Outcome;
+    type Task = Task;
+    type TaskResult = TaskResult;
     type ReplayError = RecordError;
 
     /// Serve requests only after the whole log is decoded and replicated. Skipping an unreadable
@@ -112,62 +112,72 @@ impl Shard for Coordinator {
         }
     }
 
-    fn replay(&mut self, record: Replayed<'_>) -> Result<(), RecordError> {
+    fn replay(&mut self, record: ReplayedRecord<'_>) -> Result<(), RecordError> {
         let id = records::decode_key(record.key)?;
         let metadata = record.value.map(|value| records::decode_value(&id, value)).transpose()?;
         self.store(&id, metadata);
         Ok(())
     }
 
-    fn loaded(&mut self, moment: &Moment<'_>) -> Effects {
+    fn on_loaded(&mut self, event_context: &EventContext<'_>) -> Effects {
         for (id, metadata) in &self.ids {
             if metadata.state == State::Ongoing {
                 self.inherited.insert(id.clone());
-                self.timers.set(Timer::Transaction(id.clone()), deadline_ms(metadata, moment));
+                self.timers
+                    .set(Timer::Transaction(id.clone()), deadline_ms(metadata, event_context));
             } else if metadata.state.is_prepared() {
-                self.busy.insert(id.clone(), Busy::default());
+                self.busy.insert(id.clone(), OperationQueue::default());
                 if !mutants::active(Mutant::ForgetPrepareOnLoad) {
-                    self.effects.calls.push(Call::Markers(Markers {
+                    self.effects.calls.push(Task::Markers(WriteMarkers {
                         inherited: true,
-                        ..markers(id, metadata, false, moment)
+                        ..markers(id, metadata, false, event_context)
                     }));
                 }
             }
         }
-        self.timers
-            .set(Timer::Expiration, moment.monotonic_ms + self.config.expiration_interval_ms);
+        self.timers.set(
+            Timer::Expiration,
+            event_context.monotonic_ms + self.config.expiration_interval_ms,
+        );
         take(&mut self.effects)
     }
 
-    fn handle(&mut self, token: ReplyToken, request: Request, moment: &Moment<'_>) -> Effects {
+    fn handle(
+        &mut self,
+        token: ReplyToken,
+        request: Request,
+        event_context: &EventContext<'_>,
+    ) -> Effects {
         if let Err(code) = request.validate(&self.config) {
             return Effects { replies: vec![(token, Err(code))], ..Effects::default() };
         }
         match request {
-            Request::Run(id, operation) => self.enqueue(&id, token, operation, moment),
+            Request::Run(id, operation) => self.enqueue(&id, token, operation, event_context),
             Request::Describe(id) => {
                 let found = self.ids.get(&id).cloned().ok_or(ErrorCode::TransactionalIdNotFound);
                 self.effects.replies.push((token, found.map(Response::Described)));
             }
             Request::List(filter) => {
-                let listed =
-                    self.ids.iter().filter_map(|(id, it)| filter.apply(id, it, moment.wall_ms));
+                let listed = self
+                    .ids
+                    .iter()
+                    .filter_map(|(id, it)| filter.apply(id, it, event_context.wall_ms));
                 self.effects.replies.push((token, Ok(Response::Listed(listed.collect()))));
             }
         }
         take(&mut self.effects)
     }
 
-    fn written(
+    fn on_write_completed(
         &mut self,
         write: WriteId,
         result: Result<(), WriteError>,
-        moment: &Moment<'_>,
+        event_context: &EventContext<'_>,
     ) -> Effects {
         let Some(change) = self.writes.remove(&write) else { return Effects::default() };
         self.state_bytes -= change.next.as_ref().map_or(0, |it| it.size_bytes(&change.id));
         match result {
-            Ok(()) => self.apply(change, moment),
+            Ok(()) => self.apply(change, event_context),
             Err(WriteError::NotLeader) => self.reject_all(&change.id, ErrorCode::NotCoordinator),
             Err(error) => {
                 self.warn(format!("cannot write to __transaction_state: {error}"));
@@ -181,21 +191,27 @@ impl Shard for Coordinator {
         take(&mut self.effects)
     }
 
-    fn called(&mut self, outcome: Outcome, moment: &Moment<'_>) -> Effects {
+    fn on_task_completed(
+        &mut self,
+        outcome: TaskResult,
+        event_context: &EventContext<'_>,
+    ) -> Effects {
         match outcome {
-            Outcome::ProducerId(id, Ok(producer_id)) => self.resume(&id, Some(producer_id), moment),
-            Outcome::ProducerId(id, Err(code)) => self.reject_all(&id, code),
-            Outcome::Markers(id) => self.complete(&id, moment),
+            TaskResult::ProducerId(id, Ok(producer_id)) => {
+                self.resume(&id, Some(producer_id), event_context)
+            }
+            TaskResult::ProducerId(id, Err(code)) => self.reject_all(&id, code),
+            TaskResult::Markers(id) => self.complete(&id, event_context),
         }
         take(&mut self.effects)
     }
 
-    fn tick(&mut self, moment: &Moment<'_>) -> Effects {
-        while let Some(timer) = self.timers.pop_due(moment.monotonic_ms) {
+    fn tick(&mut self, event_context: &EventContext<'_>) -> Effects {
+        while let Some(timer) = self.timers.pop_due(event_context.monotonic_ms) {
             match timer {
                 Timer::Request(token, id) => self.time_out_request(&id, token),
-                Timer::Transaction(id) => self.time_out_transaction(&id, moment),
-                Timer::Expiration => self.expire_ids(moment),
+                Timer::Transaction(id) => self.time_out_transaction(&id, event_context),
+                Timer::Expiration => self.expire_ids(event_context),
             }
         }
         take(&mut self.effects)
@@ -206,11 +222,11 @@ impl Shard for Coordinator {
     }
 
     fn unload(self) -> Vec<(ReplyToken, Reply)> {
-        let waiting = self.busy.into_values().flat_map(Busy::into_tokens);
+        let waiting = self.busy.into_values().flat_map(OperationQueue::into_tokens);
         waiting.map(|token| (token, Err(ErrorCode::NotCoordinator))).collect()
     }
 
-    fn owner(key: &Bytes) -> Option<String> {
+    fn describe_key(key: &Bytes) -> Option<String> {
         records::decode_key(key).ok().map(|id| format!("transactional id {id:?}"))
     }
 
@@ -232,15 +248,21 @@ impl Coordinator {
         gauges
     }
 
-    fn enqueue(&mut self, id: &Name, token: ReplyToken, operation: Operation, moment: &Moment<'_>) {
+    fn enqueue(
+        &mut self,
+        id: &Name,
+        token: ReplyToken,
+        operation: Operation,
+        event_context: &EventContext<'_>,
+    ) {
         match self.busy.get_mut(id) {
-            None => self.run(id, [(Some(token), operation)].into(), None, moment),
+            None => self.run(id, [(Some(token), operation)].into(), None, event_context),
             Some(busy) if busy.queue.len() >= QUEUE_MAX => {
                 self.reply(id, Some(token), Err(ErrorCode::ConcurrentTransactions));
             }
             Some(busy) => {
                 busy.queue.push_back((Some(token), operation));
-                let deadline_ms = moment.monotonic_ms + self.config.queue_timeout_ms;
+                let deadline_ms = event_context.monotonic_ms + self.config.queue_timeout_ms;
                 self.timers.set(Timer::Request(token, id.clone()), deadline_ms);
             }
         }
@@ -248,9 +270,14 @@ impl Coordinator {
 
     /// Runs a transactional id's queued operations, once the log write, markers or producer id
     /// allocation that blocked them has finished.
-    fn resume(&mut self, id: &Name, unused_producer_id: Option<i64>, moment: &Moment<'_>) {
+    fn resume(
+        &mut self,
+        id: &Name,
+        unused_producer_id: Option<i64>,
+        event_context: &EventContext<'_>,
+    ) {
         let queue = self.busy.remove(id).unwrap_or_default().queue;
-        self.run(id, queue, unused_producer_id, moment);
+        self.run(id, queue, unused_producer_id, event_context);
     }
 
     /// Runs a transactional id's operations in order, until one must wait for a log write, markers
@@ -260,21 +287,24 @@ impl Coordinator {
         id: &Name,
         mut queue: VecDeque<(Option<ReplyToken>, Operation)>,
         unused_producer_id: Option<i64>,
-        moment: &Moment<'_>,
+        event_context: &EventContext<'_>,
     ) {
-        let protocol = Protocol::of(moment.cluster.feature(TRANSACTION_VERSION));
-        let inputs = Inputs { wall_ms: moment.wall_ms, protocol, unused_producer_id };
+        let protocol =
+            Protocol::from_transaction_version(event_context.cluster.feature(TRANSACTION_VERSION));
+        let inputs =
+            TransitionInputs { wall_ms: event_context.wall_ms, protocol, unused_producer_id };
         while let Some((token, operation)) = queue.pop_front() {
             let decided = transitions::decide(self.ids.get(id), &operation, &inputs);
             let is_final = matches!(decided, Ok(Decision::Write(_)));
             let reply = match decided {
                 Err(code) => Some(Err(code)),
                 Ok(Decision::Respond(response)) => Some(Ok(response)),
-                Ok(Decision::Write(next) | Decision::AbortFirst(next)) => {
-                    self.write(id, next, operation == Operation::TimeOut, moment).err().map(Err)
-                }
+                Ok(Decision::Write(next) | Decision::AbortFirst(next)) => self
+                    .write(id, next, operation == Operation::TimeOut, event_context)
+                    .err()
+                    .map(Err),
                 Ok(Decision::NeedsProducerId) => {
-                    self.effects.calls.push(Call::ProducerId(id.clone()));
+                    self.effects.calls.push(Task::ProducerId(id.clone()));
                     None
                 }
             };
@@ -283,13 +313,14 @@ impl Coordinator {
                 continue;
             }
             if let Some(token) = token {
-                let deadline_ms = moment.monotonic_ms + REQUEST_TIMEOUT_MS;
+                let deadline_ms = event_context.monotonic_ms + REQUEST_TIMEOUT_MS;
                 self.timers.set(Timer::Request(token, id.clone()), deadline_ms);
             }
             if !is_final {
                 queue.push_front((token, operation));
             }
-            self.busy.insert(id.clone(), Busy { writer: token.filter(|_| is_final), queue });
+            self.busy
+                .insert(id.clone(), OperationQueue { writer: token.filter(|_| is_final), queue });
             return;
         }
     }
@@ -299,22 +330,22 @@ impl Coordinator {
         id: &Name,
         next: Metadata,
         timed_out: bool,
-        moment: &Moment<'_>,
+        event_context: &EventContext<'_>,
     ) -> Result<(), ErrorCode> {
-        let record = records::encode(id, &next, moment.cluster.feature(TRANSACTION_VERSION));
+        let record = records::encode(id, &next, event_context.cluster.feature(TRANSACTION_VERSION));
         let record = record.map_err(|_| ErrorCode::InvalidRequest)?;
         self.check_limits(id, &next, &record)?;
         if next.state.is_prepared() && mutants::active(Mutant::MarkersBeforePrepare) {
-            self.effects.calls.push(Call::Markers(markers(
+            self.effects.calls.push(Task::Markers(markers(
                 &Name::from(""),
                 &next,
                 timed_out,
-                moment,
+                event_context,
             )));
         }
         self.state_bytes += next.size_bytes(id);
         let write = self.append(record);
-        self.writes.insert(write, Change { id: id.clone(), next: Some(next), timed_out });
+        self.writes.insert(write, MetadataUpdate { id: id.clone(), next: Some(next), timed_out });
         Ok(())
     }
 
@@ -347,11 +378,15 @@ impl Coordinator {
     fn append(&mut self, record: Record) -> WriteId {
         self.last_write += 1;
         let id = WriteId(self.last_write);
-        self.effects.writes.push(Write { id, batch: Batch::Plain, records: vec![record] });
+        self.effects.writes.push(Write { id, batch: BatchKind::Plain, records: vec![record] });
         id
     }
 
-    fn apply(&mut self, Change { id, next, timed_out }: Change, moment: &Moment<'_>) {
+    fn apply(
+        &mut self,
+        MetadataUpdate { id, next, timed_out }: MetadataUpdate,
+        event_context: &EventContext<'_>,
+    ) {
         let is_prepared = next.as_ref().is_some_and(|it| it.state.is_prepared());
         if let Some(next) = &next {
             let writer = self.busy.get_mut(&id).and_then(|busy| busy.writer.take());
@@ -360,10 +395,11 @@ impl Coordinator {
             if is_prepared {
                 self.timers.cancel(&Timer::Transaction(id.clone()));
                 let inherited = self.inherited.remove(&id);
-                let markers = Markers { inherited, ..markers(&id, next, timed_out, moment) };
-                self.effects.calls.push(Call::Markers(markers));
+                let markers =
+                    WriteMarkers { inherited, ..markers(&id, next, timed_out, event_context) };
+                self.effects.calls.push(Task::Markers(markers));
             } else if next.state == State::Ongoing && !was_ongoing {
-                let deadline_ms = moment.monotonic_ms + i64::from(next.timeout_ms);
+                let deadline_ms = event_context.monotonic_ms + i64::from(next.timeout_ms);
                 self.timers.set(Timer::Transaction(id.clone()), deadline_ms);
             }
             if timed_out {
@@ -375,7 +411,7 @@ impl Coordinator {
         }
         self.store(&id, next);
         if !is_prepared {
-            self.resume(&id, None, moment);
+            self.resume(&id, None, event_context);
         }
     }
 
@@ -383,15 +419,16 @@ impl Coordinator {
     /// record to be replicated. This is safe because the producer's next transaction starts only
     /// after a later record is replicated. If a failover loses the record, the new coordinator only
     /// resends the markers.
-    fn complete(&mut self, id: &Name, moment: &Moment<'_>) {
+    fn complete(&mut self, id: &Name, event_context: &EventContext<'_>) {
         let Some(prepared) = self.ids.get(id) else { return };
-        let next = transitions::complete(prepared, moment.wall_ms);
-        if let Ok(record) = records::encode(id, &next, moment.cluster.feature(TRANSACTION_VERSION))
+        let next = transitions::complete(prepared, event_context.wall_ms);
+        if let Ok(record) =
+            records::encode(id, &next, event_context.cluster.feature(TRANSACTION_VERSION))
         {
             self.append(record);
         }
         self.store(id, Some(next));
-        self.resume(id, None, moment);
+        self.resume(id, None, event_context);
     }
 
     fn store(&mut self, id: &Name, metadata: Option<Metadata>) {
@@ -415,12 +452,13 @@ impl Coordinator {
         self.reply(id, Some(token), Err(code));
     }
 
-    fn time_out_transaction(&mut self, id: &Name, moment: &Moment<'_>) {
+    fn time_out_transaction(&mut self, id: &Name, event_context: &EventContext<'_>) {
         // Re-arm the timer, so that the abort is retried until a Prepare record is replicated.
-        self.timers.set(Timer::Transaction(id.clone()), moment.monotonic_ms + ABORT_RETRY_MS);
+        self.timers
+            .set(Timer::Transaction(id.clone()), event_context.monotonic_ms + ABORT_RETRY_MS);
         let abort = (None, Operation::TimeOut);
         match self.busy.get_mut(id) {
-            None => self.run(id, [abort].into(), None, moment),
+            None => self.run(id, [abort].into(), None, event_context),
             Some(busy) if busy.queue.contains(&abort) => {}
             // Put the abort at the front of the queue. At the back, it could abort the producer's
             // next transaction instead.
@@ -428,8 +466,8 @@ impl Coordinator {
         }
     }
 
-    fn expire_ids(&mut self, moment: &Moment<'_>) {
-        let idle_since_ms = moment.wall_ms - self.config.id_expiration_ms;
+    fn expire_ids(&mut self, event_context: &EventContext<'_>) {
+        let idle_since_ms = event_context.wall_ms - self.config.id_expiration_ms;
         let expired = self.ids.iter().filter(|(id, it)| {
             !it.state.is_open() && it.updated_ms <= idle_since_ms && !self.busy.contains_key(*id)
         });
@@ -438,15 +476,15 @@ impl Coordinator {
             EXPIRATIONS_MAX => EXPIRATION_PAUSE_MS,
             _ => self.config.expiration_interval_ms,
         };
-        self.timers.set(Timer::Expiration, moment.monotonic_ms + pause_ms);
+        self.timers.set(Timer::Expiration, event_context.monotonic_ms + pause_ms);
         // Forget the last warning, so that a problem that persists is logged again in each
         // interval.
         self.warned = None;
         for id in expired {
             let Ok(record) = records::tombstone(&id) else { continue };
             let write = self.append(record);
-            self.busy.insert(id.clone(), Busy::default());
-            self.writes.insert(write, Change { id, next: None, timed_out: false });
+            self.busy.insert(id.clone(), OperationQueue::default());
+            self.writes.insert(write, MetadataUpdate { id, next: None, timed_out: false });
         }
     }
 
@@ -473,7 +511,7 @@ impl Coordinator {
     }
 }
 
-impl Busy {
+impl OperationQueue {
     fn into_tokens(self) -> impl Iterator<Item = ReplyToken> {
         self.writer.into_iter().chain(self.queue.into_iter().filter_map(|(token, _)| token))
     }
@@ -481,13 +519,18 @@ impl Busy {
 
 /// The monotonic time at which a transaction loaded from the log times out. It is at most one
 /// timeout from now, however wrong the wall clock is.
-fn deadline_ms(ongoing: &Metadata, moment: &Moment<'_>) -> i64 {
+fn deadline_ms(ongoing: &Metadata, event_context: &EventContext<'_>) -> i64 {
     let timeout_ms = i64::from(ongoing.timeout_ms.max(0));
-    let elapsed_ms = moment.wall_ms.saturating_sub(ongoing.start_ms).clamp(0, timeout_ms);
-    moment.monotonic_ms + timeout_ms - elapsed_ms
+    let elapsed_ms = event_context.wall_ms.saturating_sub(ongoing.start_ms).clamp(0, timeout_ms);
+    event_context.monotonic_ms + timeout_ms - elapsed_ms
 }
 
-fn markers(id: &Name, prepared: &Metadata, timed_out: bool, moment: &Moment<'_>) -> Markers {
+fn markers(
+    id: &Name,
+    prepared: &Metadata,
+    timed_out: bool,
+    event_context: &EventContext<'_>,
+) -> WriteMarkers {
     // With the injected test bug `SkipEpochBump`, send pre-KIP-890 markers. Partition leaders would
     // reject a KIP-890 marker that does not bump the producer epoch.
     let protocol =
@@ -495,10 +538,10 @@ fn markers(id: &Name, prepared: &Metadata, timed_out: bool, moment: &Moment<'_>)
     let marker = Marker {
         producer_id: prepared.producer.id,
         producer_epoch: prepared.producer.epoch,
-        coordinator_epoch: moment.leader_epoch,
+        coordinator_epoch: event_context.leader_epoch,
         commit: prepared.state == State::PrepareCommit,
         transaction_version: protocol as i16,
     };
     let (transactional_id, partitions) = (id.clone(), prepared.partitions.clone());
-    Markers { transactional_id, marker, partitions, timed_out, inherited: false }
+    WriteMarkers { transactional_id, marker, partitions, timed_out, inherited: false }
 }

@@ -11,7 +11,7 @@ use crate::metadata::{Metadata, Partitions, Producer, Protocol, State};
 
 /// The inputs to a transaction state transition, other than the operation and the transactional
 /// id's metadata.
-pub(crate) struct Inputs {
+pub(crate) struct TransitionInputs {
     pub(crate) wall_ms: i64,
     /// The newest transaction protocol that `transaction.version` enables. Used for aborts that the
     /// coordinator initiates.
@@ -32,32 +32,34 @@ pub(crate) enum Decision {
     NeedsProducerId,
 }
 
-type Decided = Result<Decision, ErrorCode>;
+type DecisionResult = Result<Decision, ErrorCode>;
 
 pub(crate) fn decide(
     current: Option<&Metadata>,
     operation: &Operation,
-    inputs: &Inputs,
-) -> Decided {
+    inputs: &TransitionInputs,
+) -> DecisionResult {
     let Some(current) = current else {
         let Operation::Init { timeout_ms, .. } = operation else {
             return Err(ErrorCode::InvalidProducerIdMapping);
         };
         let Some(id) = inputs.unused_producer_id else { return Ok(Decision::NeedsProducerId) };
-        return Ok(Decision::Write(empty(Producer { id, epoch: 0 }, *timeout_ms, inputs)));
+        return Ok(Decision::Write(empty_metadata(Producer { id, epoch: 0 }, *timeout_ms, inputs)));
     };
     match operation {
-        Operation::Init { timeout_ms, held } => init(current, *timeout_ms, *held, inputs),
+        Operation::Init { timeout_ms, held } => {
+            init_producer_id(current, *timeout_ms, *held, inputs)
+        }
         Operation::Add { producer, partitions, protocol } => {
             check_owner(current, *producer)?;
-            add(current, partitions, *protocol, inputs)
+            add_partitions(current, partitions, *protocol, inputs)
         }
         Operation::Verify { producer, partitions } => {
             check_owner(current, *producer)?;
             Ok(Decision::Respond(Response::Missing(partitions - &current.partitions)))
         }
         Operation::End { producer, commit, protocol } => {
-            end(current, *producer, *commit, *protocol, inputs)
+            end_transaction(current, *producer, *commit, *protocol, inputs)
         }
         Operation::TimeOut if current.state == State::Ongoing => {
             let may_recover = inputs.protocol == Protocol::EpochBump;
@@ -82,7 +84,12 @@ pub(crate) fn complete(prepared: &Metadata, wall_ms: i64) -> Metadata {
     }
 }
 
-fn init(current: &Metadata, timeout_ms: i32, held: Option<Producer>, inputs: &Inputs) -> Decided {
+fn init_producer_id(
+    current: &Metadata,
+    timeout_ms: i32,
+    held: Option<Producer>,
+    inputs: &TransitionInputs,
+) -> DecisionResult {
     let is_ongoing = current.state == State::Ongoing;
     let already_bumped = held.is_some() && held == current.bumped_from && !is_ongoing;
     if held.is_some_and(|held| held != current.producer) && !already_bumped {
@@ -98,16 +105,16 @@ fn init(current: &Metadata, timeout_ms: i32, held: Option<Producer>, inputs: &In
         let Some(id) = inputs.unused_producer_id else { return Ok(Decision::NeedsProducerId) };
         Producer { id, epoch: 0 }
     } else {
-        bump(current.producer)
+        bump_epoch(current.producer)
     };
     Ok(Decision::Write(Metadata {
         previous_producer_id: current.producer.id,
         bumped_from: held,
-        ..empty(producer, timeout_ms, inputs)
+        ..empty_metadata(producer, timeout_ms, inputs)
     }))
 }
 
-fn empty(producer: Producer, timeout_ms: i32, inputs: &Inputs) -> Metadata {
+fn empty_metadata(producer: Producer, timeout_ms: i32, inputs: &TransitionInputs) -> Metadata {
     Metadata {
         producer,
         state: State::Empty,
@@ -122,30 +129,30 @@ fn empty(producer: Producer, timeout_ms: i32, inputs: &Inputs) -> Metadata {
     }
 }
 
-fn add(
+fn add_partitions(
     current: &Metadata,
     partitions: &Partitions,
     protocol: Protocol,
-    inputs: &Inputs,
-) -> Decided {
+    inputs: &TransitionInputs,
+) -> DecisionResult {
     if current.producer.epoch == i16::MAX {
         return Err(ErrorCode::ProducerFenced);
     }
     if current.state == State::Ongoing && partitions.is_subset(&current.partitions) {
         return Ok(Decision::Respond(Response::Producer(current.producer)));
     }
-    let mut next = advance(current, State::Ongoing, protocol, inputs);
+    let mut next = transition_to(current, State::Ongoing, protocol, inputs);
     next.partitions.extend(partitions.iter().cloned());
     Ok(Decision::Write(next))
 }
 
-fn end(
+fn end_transaction(
     current: &Metadata,
     producer: Producer,
     commit: bool,
     protocol: Protocol,
-    inputs: &Inputs,
-) -> Decided {
+    inputs: &TransitionInputs,
+) -> DecisionResult {
     if is_end_retry(current, producer, protocol) {
         return match commit == (current.state == State::CompleteCommit) {
             true => Ok(Decision::Respond(Response::Producer(current.producer))),
@@ -182,12 +189,12 @@ fn prepare(
     current: &Metadata,
     commit: bool,
     protocol: Protocol,
-    inputs: &Inputs,
+    inputs: &TransitionInputs,
 ) -> Option<Metadata> {
     let state = if commit { State::PrepareCommit } else { State::PrepareAbort };
-    let mut next = advance(current, state, protocol, inputs);
+    let mut next = transition_to(current, state, protocol, inputs);
     if protocol == Protocol::EpochBump {
-        next.producer = bump(current.producer);
+        next.producer = bump_epoch(current.producer);
         next.bumped_from = Some(current.producer);
         if current.producer.is_exhausted() {
             next.next_producer_id = Some(inputs.unused_producer_id?);
@@ -199,16 +206,21 @@ fn prepare(
 /// Prepares an abort that the producer did not request. Bumps the producer epoch in both the
 /// classic and the KIP-890 protocol, so that the producer cannot commit the rest of the
 /// transaction. With `may_recover`, the producer can get the new epoch through InitProducerId.
-fn fence(current: &Metadata, may_recover: bool, inputs: &Inputs) -> Option<Metadata> {
+fn fence(current: &Metadata, may_recover: bool, inputs: &TransitionInputs) -> Option<Metadata> {
     Some(Metadata {
-        producer: bump(current.producer),
+        producer: bump_epoch(current.producer),
         bumped_from: may_recover.then_some(current.producer),
         ..prepare(current, false, inputs.protocol, inputs)?
     })
 }
 
 /// Returns the metadata after a transition to `state`. Starts a new transaction if none is ongoing.
-fn advance(current: &Metadata, state: State, protocol: Protocol, inputs: &Inputs) -> Metadata {
+fn transition_to(
+    current: &Metadata,
+    state: State,
+    protocol: Protocol,
+    inputs: &TransitionInputs,
+) -> Metadata {
     Metadata {
         state,
         protocol,
@@ -219,7 +231,7 @@ fn advance(current: &Metadata, state: State, protocol: Protocol, inputs: &Inputs
     }
 }
 
-fn bump(producer: Producer) -> Producer {
+fn bump_epoch(producer: Producer) -> Producer {
     if mutants::active(Mutant::SkipEpochBump) {
         return producer;
     }

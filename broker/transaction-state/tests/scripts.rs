@@ -14,14 +14,15 @@ use std::str::FromStr;
 
 use bytes::Bytes;
 use coordinator_state::{
-    EffectsOf, FixedCluster, Moment, Record, Replayed, ReplyToken, Shard, Write, WriteError,
+    EffectsOf, EventContext, FixedCluster, Record, ReplayedRecord, ReplyToken, Shard, Write,
+    WriteError,
 };
 use goldenscript::{Argument, Command, Context};
 use kafka::messages::{ListTransactionsRequest, TransactionLogKey, TransactionLogValue};
 use kafka::{Data, ErrorCode};
 use transaction_state::{
-    Call, Config, Coordinator, Filter, IdPattern, Operation, Outcome, Partitions, Producer,
-    Protocol, Reply, Request, Response, State,
+    Config, Coordinator, Filter, IdPattern, Operation, Partitions, Producer, Protocol, Reply,
+    Request, Response, State, Task, TaskResult,
 };
 
 test_each_file::test_each_path! { in "broker/transaction-state/tests/scripts" => run_script }
@@ -52,7 +53,7 @@ struct Runner {
     cluster: FixedCluster,
     log: Vec<Record>,
     writes: VecDeque<Write>,
-    calls: VecDeque<Call>,
+    calls: VecDeque<Task>,
     holds: bool,
     now_ms: i64,
     /// How far the wall clock is ahead of the monotonic clock.
@@ -67,7 +68,7 @@ struct Runner {
 struct Args(VecDeque<String>, BTreeMap<String, String>);
 
 impl Args {
-    fn word(&mut self) -> Result<String> {
+    fn next_word(&mut self) -> Result<String> {
         Ok(self.0.pop_front().ok_or("an argument is missing")?)
     }
 
@@ -76,7 +77,7 @@ impl Args {
     }
 
     fn producer(&mut self) -> Result<Producer> {
-        let word = self.word()?;
+        let word = self.next_word()?;
         let (id, epoch) = word.split_once('/').ok_or("expected ID/EPOCH")?;
         Ok(Producer { id: id.parse()?, epoch: epoch.parse()? })
     }
@@ -90,7 +91,7 @@ impl Args {
     }
 
     fn hex(&mut self) -> Result<Bytes> {
-        let word = self.word()?.replace('_', "");
+        let word = self.next_word()?.replace('_', "");
         (0..word.len())
             .step_by(2)
             .map(|at| Ok(u8::from_str_radix(&word[at..at + 2], 16)?))
@@ -112,7 +113,8 @@ impl goldenscript::Runner for Runner {
         }
         self.dispatch(&command.name, &mut args)?;
         assert!(args.0.is_empty() && args.1.is_empty(), "unexpected arguments of {}", command.name);
-        while !self.holds && (self.written(Ok(()))? || self.called(true)?) {}
+        while !self.holds && (self.complete_next_write(Ok(()))? || self.complete_next_task(true)?) {
+        }
         Ok(std::mem::take(&mut self.output))
     }
 }
@@ -121,19 +123,19 @@ impl Runner {
     fn dispatch(&mut self, command: &str, args: &mut Args) -> Result {
         match command {
             "hold" | "release" => self.holds = command == "hold",
-            "written" => assert!(self.written(Ok(()))?),
-            "write_fails" => assert!(self.written(Err(WriteError::NotEnoughReplicas))?),
-            "called" | "call_fails" => assert!(self.called(command == "called")?),
+            "written" => assert!(self.complete_next_write(Ok(()))?),
+            "write_fails" => assert!(self.complete_next_write(Err(WriteError::NotEnoughReplicas))?),
+            "called" | "call_fails" => assert!(self.complete_next_task(command == "called")?),
             "reload" => self.reload()?,
             "skew" => self.skew_ms = args.option("ms", 0)?,
             "feature" => {
                 self.cluster.features =
-                    [("transaction.version".into(), args.word()?.parse()?)].into()
+                    [("transaction.version".into(), args.next_word()?.parse()?)].into()
             }
             "advance" => {
-                self.now_ms += args.word()?.parse::<i64>()?;
+                self.now_ms += args.next_word()?.parse::<i64>()?;
                 if self.shard.as_ref().and_then(Shard::next_timer_ms) <= Some(self.now_ms) {
-                    self.step(|shard, moment| shard.tick(moment))?;
+                    self.step(|shard, event_context| shard.tick(event_context))?;
                 }
             }
             // Sets the producer epoch in the last record, instead of running thousands of
@@ -142,7 +144,7 @@ impl Runner {
                 let bytes =
                     self.log.last_mut().and_then(|it| it.value.as_mut()).ok_or("no record")?;
                 let mut value = TransactionLogValue::from_versioned(bytes.clone())?;
-                value.producer_epoch = args.word()?.parse()?;
+                value.producer_epoch = args.next_word()?.parse()?;
                 *bytes = value.to_versioned(1)?;
                 self.reload()?;
             }
@@ -161,7 +163,7 @@ impl Runner {
                 let request = self.request(command, args)?;
                 self.last_token += 1;
                 let token = ReplyToken(self.last_token);
-                self.step(|shard, moment| shard.handle(token, request, moment))?;
+                self.step(|shard, event_context| shard.handle(token, request, event_context))?;
             }
         }
         Ok(())
@@ -213,59 +215,65 @@ impl Runner {
     fn reload(&mut self) -> Result {
         let mut shard = Coordinator::new(CONFIG);
         for (offset, record) in (0..).zip(&self.log) {
-            shard.replay(Replayed::plain(offset, &record.key, record.value.as_ref()))?;
+            shard.replay(ReplayedRecord::non_transactional(
+                offset,
+                &record.key,
+                record.value.as_ref(),
+            ))?;
         }
         let replies = self.shard.replace(shard).map(Shard::unload).unwrap_or_default();
         self.show_replies(replies)?;
         self.writes.clear();
         self.calls.clear();
         self.leader_epoch += 1;
-        self.step(|shard, moment| shard.loaded(moment))
+        self.step(|shard, event_context| shard.on_loaded(event_context))
     }
 
     /// Finishes the oldest pending write with `result`. Returns whether there was one.
-    fn written(&mut self, result: std::result::Result<(), WriteError>) -> Result<bool> {
+    fn complete_next_write(&mut self, result: std::result::Result<(), WriteError>) -> Result<bool> {
         let Some(write) = self.writes.pop_front() else { return Ok(false) };
         if result.is_ok() {
             self.log.extend(write.records);
         }
-        self.step(|shard, moment| shard.written(write.id, result, moment)).map(|()| true)
+        self.step(|shard, event_context| shard.on_write_completed(write.id, result, event_context))
+            .map(|()| true)
     }
 
     /// Finishes the coordinator's oldest pending request for markers or a producer id. Returns
     /// whether one was pending.
-    fn called(&mut self, succeeds: bool) -> Result<bool> {
+    fn complete_next_task(&mut self, succeeds: bool) -> Result<bool> {
         let outcome = match self.calls.pop_front() {
             None => return Ok(false),
-            Some(Call::Markers(markers)) => Outcome::Markers(markers.transactional_id),
-            Some(Call::ProducerId(id)) if succeeds => {
+            Some(Task::Markers(markers)) => TaskResult::Markers(markers.transactional_id),
+            Some(Task::ProducerId(id)) if succeeds => {
                 self.last_producer_id += 1;
-                Outcome::ProducerId(id, Ok(self.last_producer_id))
+                TaskResult::ProducerId(id, Ok(self.last_producer_id))
             }
-            Some(Call::ProducerId(id)) => {
-                Outcome::ProducerId(id, Err(ErrorCode::CoordinatorLoadInProgress))
+            Some(Task::ProducerId(id)) => {
+                TaskResult::ProducerId(id, Err(ErrorCode::CoordinatorLoadInProgress))
             }
         };
-        self.step(|shard, moment| shard.called(outcome, moment)).map(|()| true)
+        self.step(|shard, event_context| shard.on_task_completed(outcome, event_context))
+            .map(|()| true)
     }
 
     fn step(
         &mut self,
-        step: impl FnOnce(&mut Coordinator, &Moment<'_>) -> EffectsOf<Coordinator>,
+        step: impl FnOnce(&mut Coordinator, &EventContext<'_>) -> EffectsOf<Coordinator>,
     ) -> Result {
-        let moment = Moment {
+        let event_context = EventContext {
             monotonic_ms: self.now_ms,
             wall_ms: self.now_ms + self.skew_ms,
             leader_epoch: self.leader_epoch,
             cluster: &self.cluster,
         };
-        let effects = step(self.shard.as_mut().ok_or("no shard")?, &moment);
+        let effects = step(self.shard.as_mut().ok_or("no shard")?, &event_context);
         self.show_replies(effects.replies)?;
         for record in effects.writes.iter().flat_map(|it| &it.records) {
             writeln!(self.output, "write {}", show_record(record)?)?;
         }
         for call in &effects.calls {
-            let Call::Markers(it) = call else { continue };
+            let Task::Markers(it) = call else { continue };
             let marker = it.marker;
             writeln!(
                 self.output,
@@ -346,7 +354,9 @@ fn a_truncated_record_is_an_error() {
     let key = TransactionLogKey { transactional_id: "tx".into() }.to_versioned(0).unwrap();
     let value = TransactionLogValue::default().to_versioned(1).unwrap();
     let replays = |key: Bytes, value: Bytes| {
-        Coordinator::new(CONFIG).replay(Replayed::plain(0, &key, Some(&value))).is_ok()
+        Coordinator::new(CONFIG)
+            .replay(ReplayedRecord::non_transactional(0, &key, Some(&value)))
+            .is_ok()
     };
     assert!(replays(key.clone(), value.clone()));
     assert!(!(0..key.len()).any(|end| replays(key.slice(..end), value.clone())));

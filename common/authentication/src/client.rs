@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use security::ScramMechanism;
 
-use crate::scram::{self, Prover};
-use crate::token::Tokens;
+use crate::scram::{self, ScramClient};
+use crate::token::TokenCache;
 pub use crate::token::{Fetch, Token};
 use crate::{ConfigError, Error, Mechanism, Properties, UnsupportedMechanism, jaas, property};
 
@@ -20,7 +20,7 @@ pub struct Login {
 #[derive(Clone)]
 enum Credentials {
     Password { user: String, password: String },
-    Bearer { tokens: Arc<Tokens>, extensions: String },
+    Bearer { tokens: Arc<TokenCache>, extensions: String },
 }
 
 impl Login {
@@ -63,7 +63,7 @@ impl Login {
                 Some(format!("{name}={value}\x01"))
             });
             Credentials::Bearer {
-                tokens: Arc::new(Tokens::new(properties, options)?),
+                tokens: Arc::new(TokenCache::new(properties, options)?),
                 extensions: extensions.collect(),
             }
         } else {
@@ -107,7 +107,7 @@ impl Login {
                 }
                 (Credentials::Password { user, password }, Some(mechanism)) => {
                     let (prover, message) =
-                        Prover::new(mechanism, user, password, scram::random_nonce());
+                        ScramClient::new(mechanism, user, password, scram::random_nonce());
                     (State::SentName(prover), message)
                 }
             };
@@ -127,7 +127,7 @@ pub struct Exchange(State);
 enum State {
     SentPassword,
     SentToken,
-    SentName(Prover),
+    SentName(ScramClient),
     SentProof { server_signature: Vec<u8> },
     Ended,
 }
@@ -143,7 +143,7 @@ impl Exchange {
             }
             State::SentPassword | State::SentToken => Ok(None),
             State::SentName(prover) => {
-                let (proof, server_signature) = prover.prove(message)?;
+                let (proof, server_signature) = prover.final_message(message)?;
                 self.0 = State::SentProof { server_signature };
                 Ok(Some(proof.into()))
             }

@@ -10,10 +10,10 @@ const UNCOMPRESSED_POINT: u8 = 4;
 pub(crate) struct Key {
     pub(crate) id: Value,
     algorithm: Value,
-    material: Material,
+    material: KeyMaterial,
 }
 
-enum Material {
+enum KeyMaterial {
     Common(DecodingKey),
     /// A key for ES512, which the `jsonwebtoken` crate does not support.
     P521(UnparsedPublicKey<Vec<u8>>),
@@ -33,23 +33,23 @@ impl Key {
             Some(
                 [
                     vec![UNCOMPRESSED_POINT],
-                    integer(&json["x"], width)?,
-                    integer(&json["y"], width)?,
+                    decode_integer(&json["x"], width)?,
+                    decode_integer(&json["y"], width)?,
                 ]
                 .concat(),
             )
         };
         let material = match (json["kty"].as_str()?, json["crv"].as_str()) {
-            ("RSA", _) => Material::Common(DecodingKey::from_rsa_raw_components(
-                &integer(&json["n"], 0)?,
-                &integer(&json["e"], 0)?,
+            ("RSA", _) => KeyMaterial::Common(DecodingKey::from_rsa_raw_components(
+                &decode_integer(&json["n"], 0)?,
+                &decode_integer(&json["e"], 0)?,
             )),
-            ("EC", Some("P-256")) => Material::Common(DecodingKey::from_ec_der(&point(32)?)),
-            ("EC", Some("P-384")) => Material::Common(DecodingKey::from_ec_der(&point(48)?)),
+            ("EC", Some("P-256")) => KeyMaterial::Common(DecodingKey::from_ec_der(&point(32)?)),
+            ("EC", Some("P-384")) => KeyMaterial::Common(DecodingKey::from_ec_der(&point(48)?)),
             ("EC", Some("P-521")) => {
-                Material::P521(UnparsedPublicKey::new(&ECDSA_P521_SHA512_FIXED, point(66)?))
+                KeyMaterial::P521(UnparsedPublicKey::new(&ECDSA_P521_SHA512_FIXED, point(66)?))
             }
-            ("OKP", Some("Ed25519")) => Material::Common(DecodingKey::from_ed_der(
+            ("OKP", Some("Ed25519")) => KeyMaterial::Common(DecodingKey::from_ed_der(
                 &decode(json["x"].as_str()?).filter(|it| it.len() == 32)?,
             )),
             _ => return None,
@@ -59,17 +59,17 @@ impl Key {
 
     /// Whether this key signed the token. The claims are not checked here, because `jsonwebtoken`
     /// would check them against the system clock.
-    pub(crate) fn has_signed(&self, token: &str, algorithm: &Value) -> bool {
+    pub(crate) fn verifies_signature(&self, token: &str, algorithm: &Value) -> bool {
         match &self.material {
             _ if !self.algorithm.is_null() && self.algorithm != *algorithm => false,
-            Material::Common(key) => {
+            KeyMaterial::Common(key) => {
                 let mut validation = Validation::new_for_family(key.family());
                 validation.required_spec_claims.clear();
                 validation.validate_exp = false;
                 validation.validate_aud = false;
                 jsonwebtoken::decode::<Value>(token, key, &validation).is_ok()
             }
-            Material::P521(key) => {
+            KeyMaterial::P521(key) => {
                 let (signed, signature) = token.rsplit_once('.').unwrap_or_default();
                 algorithm == "ES512"
                     && decode(signature)
@@ -81,7 +81,7 @@ impl Key {
 
 /// Decodes an unsigned integer, with just enough leading zeros to fill `width` bytes. OAuth
 /// providers that are written in Java often add or omit a leading zero.
-fn integer(value: &Value, width: usize) -> Option<Vec<u8>> {
+fn decode_integer(value: &Value, width: usize) -> Option<Vec<u8>> {
     let digits = Vec::from_iter(decode(value.as_str()?)?.into_iter().skip_while(|it| *it == 0));
     Some([vec![0; width.saturating_sub(digits.len())], digits].concat())
 }
@@ -102,13 +102,17 @@ mod tests {
 
     use super::*;
 
-    fn check(mut jwk: Value, algorithm: &str, sign: impl Fn(&[u8]) -> signature::Signature) {
+    fn assert_verifies(
+        mut jwk: Value,
+        algorithm: &str,
+        sign: impl Fn(&[u8]) -> signature::Signature,
+    ) {
         let body = BASE64_URL_SAFE_NO_PAD.encode(json!({"alg": algorithm}).to_string()) + ".e30";
         for signed in [&body, "other"] {
             let token =
                 format!("{body}.{}", BASE64_URL_SAFE_NO_PAD.encode(sign(signed.as_bytes())));
             assert_eq!(
-                Key::new(&jwk).unwrap().has_signed(&token, &algorithm.into()),
+                Key::new(&jwk).unwrap().verifies_signature(&token, &algorithm.into()),
                 signed == body
             );
         }
@@ -128,10 +132,12 @@ mod tests {
             let (x, y) = point.split_at(point.len() / 2);
             let (x, y) = (BASE64_STANDARD.encode([&[0], x].concat()), BASE64_STANDARD.encode(y));
             let jwk = json!({"kty": "EC", "crv": curve, "x": x, "y": y});
-            check(jwk, name, |it| pair.sign(&SystemRandom::new(), it).unwrap());
+            assert_verifies(jwk, name, |it| pair.sign(&SystemRandom::new(), it).unwrap());
         }
         let pair = Ed25519KeyPair::generate().unwrap();
         let x = BASE64_STANDARD.encode(pair.public_key());
-        check(json!({"kty": "OKP", "crv": "Ed25519", "x": x}), "EdDSA", |it| pair.sign(it));
+        assert_verifies(json!({"kty": "OKP", "crv": "Ed25519", "x": x}), "EdDSA", |it| {
+            pair.sign(it)
+        });
     }
 }

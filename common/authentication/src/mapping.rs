@@ -26,11 +26,15 @@ impl MappingRules {
                 return Ok(Self(rules));
             }
             let number = rules.len() + 1;
-            let malformed = || invalid(format!("rule {number} is malformed"));
+            let malformed = || invalid_rule_error(format!("rule {number} is malformed"));
             let parts = match rest.strip_prefix("RULE:") {
                 Some(body) => {
                     rest = body;
-                    Some(until_slash(&mut rest).zip(until_slash(&mut rest)).ok_or_else(malformed)?)
+                    Some(
+                        take_until_slash(&mut rest)
+                            .zip(take_until_slash(&mut rest))
+                            .ok_or_else(malformed)?,
+                    )
                 }
                 None => None,
             };
@@ -89,8 +93,8 @@ impl Rule {
         let compiled = RegexBuilder::new(&format!(r"\A(?:{pattern})\z"))
             .backtrack_limit(BACKTRACK_STEPS_MAX)
             .build();
-        let compiled =
-            compiled.map_err(|error| invalid(format!("invalid pattern '{pattern}': {error}")))?;
+        let compiled = compiled
+            .map_err(|error| invalid_rule_error(format!("invalid pattern '{pattern}': {error}")))?;
         Ok(Self::Replace { pattern: Box::new(compiled), replacement: replacement.into(), case })
     }
 }
@@ -105,7 +109,7 @@ fn group_number(text: &str, groups: usize) -> Option<(usize, &str)> {
     })
 }
 
-fn until_slash<'a>(text: &mut &'a str) -> Option<&'a str> {
+fn take_until_slash<'a>(text: &mut &'a str) -> Option<&'a str> {
     let mut escaped = false;
     let (part, rest) = text.split_once(|it| {
         let is_end = it == '/' && !escaped;
@@ -116,7 +120,7 @@ fn until_slash<'a>(text: &mut &'a str) -> Option<&'a str> {
     Some(part)
 }
 
-fn invalid(reason: String) -> ConfigError {
+fn invalid_rule_error(reason: String) -> ConfigError {
     ConfigError::new(
         "ssl.principal.mapping.rules",
         reason,

@@ -102,14 +102,14 @@ impl Validator {
         // no `aud` claim.
         let unrestricted =
             self.audiences.is_empty() && (claims["aud"].is_null() || self.keys.is_none());
-        let for_us =
-            strings(&claims["aud"]).any(|audience| self.audiences.iter().any(|it| it == audience));
+        let for_us = claim_strings(&claims["aud"])
+            .any(|audience| self.audiences.iter().any(|it| it == audience));
         require(
             unrestricted || for_us,
             "its audience is not in sasl.oauthbearer.expected.audience",
         )?;
         let granted: Vec<&str> =
-            strings(&claims[&self.scope_claim]).flat_map(|it| it.split(' ')).collect();
+            claim_strings(&claims[&self.scope_claim]).flat_map(|it| it.split(' ')).collect();
         require(
             self.scopes.iter().all(|scope| granted.contains(&scope.as_str())),
             "it lacks a required scope",
@@ -119,12 +119,12 @@ impl Validator {
     }
 
     fn verify_signature(&self, token: &str) -> Result<Value, Error> {
-        let header = section(token, 0)?;
+        let header = decode_jwt_part(token, 0)?;
         if !header["crit"].is_null() {
             return Err(Error::InvalidToken("it has critical header parameters"));
         }
         let keys = match (&self.keys, header["alg"] == "none") {
-            (None, true) => return section(token, 1),
+            (None, true) => return decode_jwt_part(token, 1),
             (None, false) => {
                 return Err(Error::InvalidToken("it is signed, but no JWKS is configured"));
             }
@@ -134,15 +134,15 @@ impl Validator {
         let mut candidates =
             keys.iter().filter(|key| header["kid"].is_null() || header["kid"] == key.id).peekable();
         candidates.peek().ok_or(Error::UnknownKey)?;
-        if !candidates.any(|key| key.has_signed(token, &header["alg"])) {
+        if !candidates.any(|key| key.verifies_signature(token, &header["alg"])) {
             return Err(Error::InvalidToken("its signature is wrong"));
         }
-        section(token, 1)
+        decode_jwt_part(token, 1)
     }
 }
 
 /// Decodes a JWT's header (`index` 0) or claims (`index` 1), without verifying its signature.
-pub(crate) fn section(token: &str, index: usize) -> Result<Value, Error> {
+pub(crate) fn decode_jwt_part(token: &str, index: usize) -> Result<Value, Error> {
     let is_jwt = token.len() <= TOKEN_BYTES_MAX && token.split('.').count() == 3;
     let text = token.split('.').nth(index).filter(|_| is_jwt);
     let json = text.and_then(|text| BASE64_URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok());
@@ -155,11 +155,11 @@ pub(crate) fn time_ms(seconds: &Value) -> Option<i64> {
 }
 
 /// A claim that is a string or an array of strings.
-fn strings(claim: &Value) -> impl Iterator<Item = &str> {
+fn claim_strings(claim: &Value) -> impl Iterator<Item = &str> {
     claim.as_array().into_iter().flatten().chain([claim]).filter_map(Value::as_str)
 }
 
 /// The `ssl.*` options of a JAAS entry, which apply to HTTPS connections to the provider.
-pub fn provider_ssl(jaas: &Properties) -> Properties {
+pub fn provider_ssl_properties(jaas: &Properties) -> Properties {
     jaas.clone().into_iter().filter(|(key, _)| key.starts_with("ssl.")).collect()
 }

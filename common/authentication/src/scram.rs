@@ -44,7 +44,7 @@ pub(crate) fn random_nonce() -> String {
 }
 
 /// The server's state in a SCRAM exchange, after it has sent its challenge.
-pub(crate) struct Challenge {
+pub(crate) struct ScramServer {
     mechanism: ScramMechanism,
     pub(crate) user: String,
     credential: ScramCredential,
@@ -54,7 +54,7 @@ pub(crate) struct Challenge {
     transcript: String,
 }
 
-impl Challenge {
+impl ScramServer {
     /// Reads the client's first message and returns the server's.
     pub(crate) fn new(
         mechanism: ScramMechanism,
@@ -64,8 +64,8 @@ impl Challenge {
     ) -> Result<(Self, String), Error> {
         let (authorization_id, bare) = split_header(message)?;
         let mut fields = bare.split(',');
-        let user = unescape(field(&mut fields, "n=")?)?;
-        let client_nonce = field(&mut fields, "r=")?.to_owned();
+        let user = unescape(next_field(&mut fields, "n=")?)?;
+        let client_nonce = next_field(&mut fields, "r=")?.to_owned();
         if message.len() > FIRST_MESSAGE_BYTES_MAX
             || !client_nonce.bytes().all(|it| it.is_ascii_graphic())
         {
@@ -93,7 +93,7 @@ impl Challenge {
     pub(crate) fn verify(&self, message: &str) -> Result<String, Error> {
         let (signed, proof) = message.rsplit_once(",p=").ok_or(Error::Malformed)?;
         let mut fields = signed.split(',');
-        let (header, nonce) = (field(&mut fields, "c=")?, field(&mut fields, "r=")?);
+        let (header, nonce) = (next_field(&mut fields, "c=")?, next_field(&mut fields, "r=")?);
         // Also accept a nonce with the client nonce prepended, as librdkafka before 2.6.1 sends it.
         let is_fresh = nonce
             .strip_suffix(&self.nonce)
@@ -113,14 +113,14 @@ impl Challenge {
 }
 
 /// The client's state in a SCRAM exchange, while it waits for the server's challenge.
-pub(crate) struct Prover {
+pub(crate) struct ScramClient {
     mechanism: ScramMechanism,
     password: String,
     nonce: String,
     bare: String,
 }
 
-impl Prover {
+impl ScramClient {
     /// Starts a SCRAM exchange, and returns the client's state and first message.
     pub(crate) fn new(
         mechanism: ScramMechanism,
@@ -134,10 +134,11 @@ impl Prover {
     }
 
     /// Returns the final message and the signature that the server must respond with.
-    pub(crate) fn prove(&self, challenge: &str) -> Result<(String, Vec<u8>), Error> {
+    pub(crate) fn final_message(&self, challenge: &str) -> Result<(String, Vec<u8>), Error> {
         let mut fields = challenge.split(',');
-        let (nonce, salt) = (field(&mut fields, "r=")?, decode(field(&mut fields, "s=")?)?);
-        let iterations = field(&mut fields, "i=")?.parse().map_err(|_| Error::Malformed)?;
+        let (nonce, salt) =
+            (next_field(&mut fields, "r=")?, decode(next_field(&mut fields, "s=")?)?);
+        let iterations = next_field(&mut fields, "i=")?.parse().map_err(|_| Error::Malformed)?;
         if !nonce.starts_with(&self.nonce) || !ITERATIONS.contains(&iterations) {
             return Err(Error::Malformed);
         }
@@ -158,7 +159,7 @@ impl Prover {
 }
 
 pub(crate) fn verify_server(message: &str, expected: &[u8]) -> Result<(), Error> {
-    let signature = decode(field(&mut message.split(','), "v=")?)?;
+    let signature = decode(next_field(&mut message.split(','), "v=")?)?;
     verify_slices_are_equal(&signature, expected).map_err(|_| Error::ServerSignature)
 }
 
@@ -180,7 +181,10 @@ fn unescape(name: &str) -> Result<String, Error> {
     is_valid.then(|| name.replace("=2C", ",").replace("=3D", "=")).ok_or(Error::Malformed)
 }
 
-fn field<'a>(fields: &mut impl Iterator<Item = &'a str>, prefix: &str) -> Result<&'a str, Error> {
+fn next_field<'a>(
+    fields: &mut impl Iterator<Item = &'a str>,
+    prefix: &str,
+) -> Result<&'a str, Error> {
     fields
         .next()
         .and_then(|field| field.strip_prefix(prefix))
@@ -217,7 +221,7 @@ mod tests {
         let salted = salted_password(mechanism, b"secret", b"salt", 4096);
         let keys = ScramCredential::from_salted_password(mechanism, &salted, b"salt".into(), 4096);
         let (server, _) =
-            Challenge::new(mechanism, "n,,n=alice,r=C", "S", |_| Some(keys.clone())).unwrap();
+            ScramServer::new(mechanism, "n,,n=alice,r=C", "S", |_| Some(keys.clone())).unwrap();
         for (nonce, accepted) in
             [("CS", true), ("CCS", true), ("XCS", false), ("CCCS", false), ("S", false)]
         {

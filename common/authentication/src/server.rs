@@ -8,7 +8,7 @@ use aws_lc_rs::digest::{Digest, SHA256, digest};
 use security::{ScramCredential, ScramMechanism};
 
 use crate::oauth::Validator;
-use crate::scram::{self, Challenge};
+use crate::scram::{self, ScramServer};
 use crate::{ConfigError, Error, Mechanism, Properties, jaas};
 
 /// The message that tells an OAUTHBEARER client that its token was rejected.
@@ -70,7 +70,7 @@ pub struct Exchange(State);
 
 enum State {
     Started(Verifier),
-    Challenged(Box<Challenge>),
+    Challenged(Box<ScramServer>),
     Ended,
 }
 
@@ -96,11 +96,13 @@ impl Exchange {
         let state = std::mem::replace(&mut self.0, State::Ended);
         let message = str::from_utf8(message).map_err(|_| Error::Malformed)?;
         match state {
-            State::Started(Verifier::Plain(users)) => plain(&users, message),
-            State::Started(Verifier::OAuthBearer(validator)) => bearer(&validator, message, now_ms),
+            State::Started(Verifier::Plain(users)) => authenticate_plain(&users, message),
+            State::Started(Verifier::OAuthBearer(validator)) => {
+                authenticate_bearer(&validator, message, now_ms)
+            }
             State::Started(Verifier::Scram(mechanism)) => {
                 let (challenge, response) =
-                    Challenge::new(mechanism, message, &scram::random_nonce(), |user| {
+                    ScramServer::new(mechanism, message, &scram::random_nonce(), |user| {
                         lookup(user, mechanism)
                     })?;
                 self.0 = State::Challenged(Box::new(challenge));
@@ -115,7 +117,7 @@ impl Exchange {
     }
 }
 
-fn plain(users: &BTreeMap<String, Digest>, message: &str) -> Result<Step, Error> {
+fn authenticate_plain(users: &BTreeMap<String, Digest>, message: &str) -> Result<Step, Error> {
     let [authorization_id, user, password] = message.splitn(4, '\0').collect::<Vec<_>>()[..] else {
         return Err(Error::Malformed);
     };
@@ -132,7 +134,7 @@ fn plain(users: &BTreeMap<String, Digest>, message: &str) -> Result<Step, Error>
     Ok(Step::Authenticated { user: user.into(), response: Vec::new(), expires_ms: None })
 }
 
-fn bearer(validator: &Validator, message: &str, now_ms: i64) -> Result<Step, Error> {
+fn authenticate_bearer(validator: &Validator, message: &str, now_ms: i64) -> Result<Step, Error> {
     let (authorization_id, pairs) = scram::split_header(message)?;
     let value = pairs.split('\x01').find_map(|pair| pair.strip_prefix("auth=")?.split_once(' '));
     let (_, token) = value

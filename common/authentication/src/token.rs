@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine};
 use serde_json::{Value, json};
 
-use crate::oauth::{provider_ssl, section, time_ms};
+use crate::oauth::{decode_jwt_part, provider_ssl_properties, time_ms};
 use crate::{ConfigError, Error, Properties, property};
 
 const URL: &str = "sasl.oauthbearer.token.endpoint.url";
@@ -24,7 +24,7 @@ pub struct Token {
     pub expires_ms: i64,
 }
 
-pub(crate) struct Tokens {
+pub(crate) struct TokenCache {
     source: Source,
     subject_claim: String,
     /// The cached token, and the time at which to refresh it, in Unix milliseconds.
@@ -37,7 +37,7 @@ enum Source {
     Unsigned { claims: Value, lifetime_seconds: u32 },
 }
 
-impl Tokens {
+impl TokenCache {
     pub(crate) fn new(properties: &Properties, jaas: &Properties) -> Result<Self, ConfigError> {
         let claim = property(jaas, "unsecuredLoginPrincipalClaimName")
             .or(property(properties, "sasl.oauthbearer.sub.claim.name"));
@@ -85,7 +85,7 @@ impl Tokens {
                     .concat()
             }
         };
-        let claims = section(&value, 1)?;
+        let claims = decode_jwt_part(&value, 1)?;
         let expires_ms =
             time_ms(&claims["exp"]).ok_or(Error::InvalidToken("it has no exp claim"))?;
         let subject =
@@ -121,7 +121,7 @@ impl Source {
             url: url.into(),
             authorization: format!("Basic {}", BASE64_STANDARD.encode(format!("{id}:{secret}"))),
             form: format!("grant_type=client_credentials{scope}"),
-            ssl: provider_ssl(jaas),
+            ssl: provider_ssl_properties(jaas),
         })
     }
 

@@ -13,7 +13,7 @@ fn properties(pairs: &[(&str, &str)]) -> Properties {
     pairs.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()
 }
 
-fn offline(_: &str, _: Option<(&str, &str)>, _: &Properties) -> io::Result<Vec<u8>> {
+fn failing_fetch(_: &str, _: Option<(&str, &str)>, _: &Properties) -> io::Result<Vec<u8>> {
     Err(io::ErrorKind::ConnectionRefused.into())
 }
 
@@ -32,7 +32,7 @@ fn log_in(
     ]);
     let mut server = Verifier::new(mechanism, &settings, &options).unwrap().start();
     let (mut client, mut message) =
-        Login::new(mechanism, &settings, &options).unwrap().start(0, offline)?;
+        Login::new(mechanism, &settings, &options).unwrap().start(0, failing_fetch)?;
     let lookup = |user: &str, mechanism| {
         let salted = scram::salted_password(mechanism, b"right", b"salt", 4096);
         let mut credential =

@@ -31,9 +31,9 @@ impl ConnectString {
     pub fn parse(text: &str) -> Result<Self, ConnectStringError> {
         let (list, chroot) = text.split_at(text.find('/').unwrap_or(text.len()));
         let mut servers = Vec::new();
-        for entry in elements(list) {
-            let server =
-                zookeeper_server(entry).ok_or_else(|| ConnectStringError::Server(entry.into()))?;
+        for entry in list_elements(list) {
+            let server = parse_zookeeper_server(entry)
+                .ok_or_else(|| ConnectStringError::Server(entry.into()))?;
             if !servers.contains(&server) {
                 servers.push(server);
             }
@@ -64,13 +64,13 @@ impl ConnectString {
     }
 }
 
-fn zookeeper_server(entry: &str) -> Option<String> {
+fn parse_zookeeper_server(entry: &str) -> Option<String> {
     let with_port = format!("{entry}:{ZOOKEEPER_PORT_DEFAULT}");
     let (host, port) = match entry.rsplit_once(':') {
         Some((host, port)) if host.parse::<Ipv6Addr>().is_ok() => (host, port.parse().ok()?),
         _ => parse_host_port(entry).or_else(|| parse_host_port(&with_port))?,
     };
-    (!host.is_empty() && port != 0).then(|| endpoint(host, port))
+    (!host.is_empty() && port != 0).then(|| format_host_port(host, port))
 }
 
 /// An entry of `controller.quorum.voters`: `ID@HOST:PORT`.
@@ -89,17 +89,19 @@ impl VoterAddress {
     }
 
     pub fn endpoint(&self) -> String {
-        endpoint(&self.host, self.port)
+        format_host_port(&self.host, self.port)
     }
 }
 
 /// The addresses in a client's bootstrap list. As in Kafka, a prefix such as `PLAINTEXT://` is ignored.
 pub fn bootstrap_servers(list: &str) -> Vec<String> {
-    elements(list).map(|it| it.split_once("://").map_or(it, |(_, rest)| rest).to_owned()).collect()
+    list_elements(list)
+        .map(|it| it.split_once("://").map_or(it, |(_, rest)| rest).to_owned())
+        .collect()
 }
 
-/// The elements of a list, trimmed. An empty value has none.
-pub(crate) fn elements(value: &str) -> impl Iterator<Item = &str> {
+/// Splits a list into trimmed elements. An empty value has none.
+pub(crate) fn list_elements(value: &str) -> impl Iterator<Item = &str> {
     value.split(',').map(str::trim).filter(|it| !it.is_empty())
 }
 
@@ -118,7 +120,7 @@ pub fn parse_host_port(text: &str) -> Option<(&str, u16)> {
 }
 
 /// `HOST:PORT`, with brackets around an IPv6 address.
-pub fn endpoint(host: &str, port: u16) -> String {
+pub fn format_host_port(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 

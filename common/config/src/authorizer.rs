@@ -63,7 +63,7 @@ impl Loader {
             }
         }
         let invalid = self.settings.super_users().find_map(|parsed| match parsed {
-            Ok(principal) => principal.mistake().map(str::to_owned),
+            Ok(principal) => principal.likely_typo().map(str::to_owned),
             Err(error) => Some(error.to_string()),
         });
         if let Some(error) = invalid {

@@ -55,7 +55,7 @@ pub const PER_ROLE: &[&str] = &[
 
 /// A controller's value of a setting, reported for comparison with other servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Reported {
+pub struct ReportedSetting {
     pub key: &'static str,
     pub value: String,
     pub is_default: bool,
@@ -77,12 +77,12 @@ pub fn values<'a>(lookup: impl Fn(&str) -> Option<&'a str>) -> BTreeMap<&'static
         server_key(found)?.validate(value).ok()?;
         let value = in_units_of(key, found, value.trim());
         Some(match (name, key.kind) {
-            ("super.users", _) => sorted(&value, ";"),
+            ("super.users", _) => sort_list(&value, ";"),
             ("authorizer.class.name", _) if value.ends_with(".AclAuthorizer") => {
                 STANDARD_AUTHORIZER.to_owned()
             }
-            ("listener.security.protocol.map", _) => sorted(&value.to_uppercase(), ","),
-            (_, Type::List) => sorted(&value, ","),
+            ("listener.security.protocol.map", _) => sort_list(&value.to_uppercase(), ","),
+            (_, Type::List) => sort_list(&value, ","),
             (_, Type::Boolean) => value.to_lowercase(),
             _ => value.parse::<i64>().map_or(value, |number| number.to_string()),
         })
@@ -91,11 +91,11 @@ pub fn values<'a>(lookup: impl Fn(&str) -> Option<&'a str>) -> BTreeMap<&'static
 }
 
 /// A controller's values of the settings that servers should agree on.
-pub fn of_controller(settings: &Settings) -> Vec<Reported> {
+pub fn controller_values(settings: &Settings) -> Vec<ReportedSetting> {
     let read = keys().filter(|key| server_key(key).is_some_and(|it| it.scope != Scope::Broker));
     let report = |key: &'static str| {
         let value = settings.text_by_name(key)?.to_owned();
-        Some(Reported { key, value, is_default: !settings.is_set(server_key(key)?) })
+        Some(ReportedSetting { key, value, is_default: !settings.is_set(server_key(key)?) })
     };
     read.filter_map(report).collect()
 }
@@ -106,7 +106,7 @@ fn synonyms(name: &'static str) -> Vec<&'static str> {
     family.map_or_else(|| vec![name], |it| it.synonyms.to_vec())
 }
 
-fn sorted(list: &str, separator: &str) -> String {
+fn sort_list(list: &str, separator: &str) -> String {
     let elements = list.split(separator).map(str::trim).filter(|it| !it.is_empty());
     Vec::from_iter(BTreeSet::from_iter(elements)).join(separator)
 }
@@ -115,14 +115,14 @@ fn sorted(list: &str, separator: &str) -> String {
 mod tests {
     use super::*;
 
-    fn of(text: &str) -> BTreeMap<&'static str, String> {
+    fn values_of(text: &str) -> BTreeMap<&'static str, String> {
         let settings = Settings::from_text(&format!("node.id=1\n{text}"), "test", &[]).unwrap();
         values(|key| settings.text_by_name(key))
     }
 
     #[test]
     fn every_key_has_a_default_and_none_is_a_password() {
-        assert_eq!(of("").len(), CLUSTER_WIDE.len() + PER_ROLE.len());
+        assert_eq!(values_of("").len(), CLUSTER_WIDE.len() + PER_ROLE.len());
         assert!(keys().all(|key| !server_key(key).unwrap().is_sensitive()));
     }
 
@@ -135,8 +135,8 @@ mod tests {
             ("super.users=User:a;User:b", "super.users=User:b; User:a;"),
             ("delete.topic.enable=FALSE", "delete.topic.enable=false"),
         ] {
-            assert_eq!(of(one), of(other));
-            assert_ne!(of(one), of(""));
+            assert_eq!(values_of(one), values_of(other));
+            assert_ne!(values_of(one), values_of(""));
         }
     }
 }

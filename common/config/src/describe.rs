@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::{Key, Scope, Settings, Source, Synonym, Update, Usage, server_keys, topic, topic_keys};
+use crate::{
+    Key, Scope, Settings, Source, Support, Synonym, UpdateMode, server_keys, topic, topic_keys,
+};
 
 /// One config entry of a broker or topic, as DescribeConfigs reports it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Described {
+pub struct DescribedConfig {
     pub key: &'static Key,
     /// The effective value. `None` if it is sensitive, or unset and without a default.
     pub value: Option<String>,
@@ -19,28 +21,28 @@ pub struct Described {
 
 impl Settings {
     /// The configuration of this broker as clients see it.
-    pub fn describe_broker(&self) -> Vec<Described> {
+    pub fn describe_broker(&self) -> Vec<DescribedConfig> {
         let visible = |key: &&Key| {
             !key.internal
                 && matches!(key.scope, Scope::Broker | Scope::Both)
-                && key.usage != Usage::Retired
+                && key.usage != Support::Retired
         };
         server_keys().filter(visible).map(|key| self.describe_key(key)).collect()
     }
 
     /// The configuration of a topic as clients see it.
-    pub fn describe_topic(&self, overrides: &BTreeMap<String, String>) -> Vec<Described> {
+    pub fn describe_topic(&self, overrides: &BTreeMap<String, String>) -> Vec<DescribedConfig> {
         let describe = |key: &'static Key| {
             let own = overrides.get(key.name).map(|value| Synonym {
                 name: key.name,
                 value: value.clone(),
                 source: Source::DynamicTopic,
             });
-            let of_brokers = as_kafka_shows(key.synonyms.first(), topic::synonyms(self, key));
+            let of_brokers = in_kafka_order(key.synonyms.first(), topic::synonyms(self, key));
             let synonyms: Vec<Synonym> = own.into_iter().chain(of_brokers).collect();
-            Described {
+            DescribedConfig {
                 key,
-                value: Some(topic::value(self, overrides, key.name)),
+                value: Some(topic::effective_value(self, overrides, key.name)),
                 source: synonyms.first().map_or(Source::Default, |it| it.source),
                 read_only: false,
                 synonyms,
@@ -49,25 +51,25 @@ impl Settings {
         topic_keys().filter(|key| !key.internal).map(describe).collect()
     }
 
-    fn describe_key(&self, key: &'static Key) -> Described {
+    fn describe_key(&self, key: &'static Key) -> DescribedConfig {
         let names = broker_synonyms(key);
         let mut synonyms = Vec::new();
         for name in names {
-            let layers = self.layers(name).into_iter();
+            let layers = self.values_by_precedence(name).into_iter();
             synonyms.extend(layers.map(|(value, source)| Synonym {
                 name: name.name,
                 value: value.to_string(),
                 source,
             }));
         }
-        let mut synonyms = as_kafka_shows(Some(&key.name), synonyms);
+        let mut synonyms = in_kafka_order(Some(&key.name), synonyms);
         let source = synonyms.first().map_or(Source::Default, |it| it.source);
-        synonyms.retain(|it| !key.hides(&it.value));
-        Described {
+        synonyms.retain(|it| !key.hides_value(&it.value));
+        DescribedConfig {
             key,
-            value: self.text(key).filter(|value| !key.hides(value)).map(Into::into),
+            value: self.text(key).filter(|value| !key.hides_value(value)).map(Into::into),
             source,
-            read_only: key.update == Update::ReadOnly,
+            read_only: key.update == UpdateMode::ReadOnly,
             synonyms,
         }
     }
@@ -76,7 +78,7 @@ impl Settings {
 /// Orders config synonyms as Kafka's DescribeConfigs does: sorts them by source, and drops those
 /// before the first one called `name`. As a result, a value that comes from a key in another unit
 /// (such as `log.roll.hours`) is shown as a default without synonyms.
-fn as_kafka_shows(name: Option<&&'static str>, mut synonyms: Vec<Synonym>) -> Vec<Synonym> {
+fn in_kafka_order(name: Option<&&'static str>, mut synonyms: Vec<Synonym>) -> Vec<Synonym> {
     synonyms.sort_by_key(|it| it.source.wire_id());
     synonyms.into_iter().skip_while(|it| Some(&it.name) != name).collect()
 }
@@ -98,7 +100,7 @@ fn broker_synonyms(key: &'static Key) -> Vec<&'static Key> {
 mod tests {
     use super::*;
 
-    fn find(all: &[Described], name: &str) -> Described {
+    fn find(all: &[DescribedConfig], name: &str) -> DescribedConfig {
         all.iter().find(|it| it.key.name == name).unwrap().clone()
     }
 
@@ -116,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_shows_every_level_that_has_a_say() {
+    fn a_topic_config_lists_a_synonym_for_each_source() {
         let text = "node.id=1\nlog.retention.hours=2\nssl.key.password=hunter2";
         let settings = Settings::from_text(text, "test", &[]).unwrap();
         let own = BTreeMap::from([("cleanup.policy".to_string(), "compact".to_string())]);
@@ -129,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_in_coarser_units_are_synonyms_only_behind_the_one_in_milliseconds() {
+    fn synonyms_in_coarser_units_are_listed_only_after_the_ms_key() {
         let settings =
             Settings::from_text("node.id=1\nlog.retention.hours=2", "test", &[]).unwrap();
         let shown = |settings: &Settings| {
@@ -148,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_hides_secrets_and_names_synonyms() {
+    fn describe_broker_hides_secrets_and_lists_synonyms() {
         let text = "node.id=1\nlog.retention.hours=2\nssl.key.password=hunter2";
         let settings = Settings::from_text(text, "test", &[]).unwrap();
         let all = settings.describe_broker();

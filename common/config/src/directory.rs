@@ -90,11 +90,11 @@ pub struct FormattedDirectory {
     /// The random ID assigned at formatting. A wiped and reformatted disk gets a new one.
     pub directory_id: Uuid,
     _lock: Lock,
-    marker: Marker,
+    marker: RemovalDetector,
 }
 
 impl FormattedDirectory {
-    pub fn marker(&self) -> Marker {
+    pub fn removal_detector(&self) -> RemovalDetector {
         self.marker.clone()
     }
 }
@@ -102,14 +102,14 @@ impl FormattedDirectory {
 /// An open handle on a log directory's `meta.properties`, used to detect that the directory was
 /// removed or replaced while the server runs.
 #[derive(Clone, Debug)]
-pub struct Marker {
+pub struct RemovalDetector {
     directory: PathBuf,
     /// The `meta.properties` file, kept open so that no other file can reuse its inode number.
     file: Arc<File>,
 }
 
-impl Marker {
-    /// How often servers call [`Marker::check`].
+impl RemovalDetector {
+    /// How often servers call [`RemovalDetector::check`].
     pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
     /// Fails if the log directory was deleted, moved, restored or unmounted. Without this check,
@@ -203,8 +203,8 @@ pub fn format(
     node_id: i32,
     directory_id: Uuid,
 ) -> Result<(), DirectoryError> {
-    let unreadable = |error: io::Error| unreadable(directory, error);
-    refuse_kafka(directory)?;
+    let unreadable = |error: io::Error| io_error(directory, error);
+    reject_kraft_directory(directory)?;
     fs::create_dir_all(directory).map_err(unreadable)?;
     // If a running server has locked a formatted directory, continue and return `AlreadyFormatted`
     // instead of `Locked`. The caller can then skip this directory and format a new disk.
@@ -212,7 +212,7 @@ pub fn format(
         Err(DirectoryError::Locked { .. }) if directory.join(META_PROPERTIES).exists() => None,
         locked => Some(locked?),
     };
-    if let Some(meta) = read(directory)? {
+    if let Some(meta) = read_meta_properties(directory)? {
         return Err(DirectoryError::AlreadyFormatted {
             path: directory.into(),
             cluster_id: meta.cluster_id,
@@ -223,7 +223,7 @@ pub fn format(
         "version=1\ncluster.id={cluster_id}\nnode.id={node_id}\ndirectory.id={}\n",
         format_uuid(&directory_id)
     );
-    write(directory, &text).map_err(unreadable)
+    write_meta_properties(directory, &text).map_err(unreadable)
 }
 
 /// Locks and opens a formatted directory. Fails unless it belongs to `node_id`, and to `cluster` if
@@ -236,12 +236,11 @@ pub fn open(
     if !directory.exists() {
         return Err(DirectoryError::NotFormatted { path: directory.into() });
     }
-    refuse_kafka(directory)?;
+    reject_kraft_directory(directory)?;
     let lock = lock(directory)?;
-    let meta =
-        read(directory)?.ok_or_else(|| DirectoryError::NotFormatted { path: directory.into() })?;
-    let file =
-        File::open(directory.join(META_PROPERTIES)).map_err(|it| unreadable(directory, it))?;
+    let meta = read_meta_properties(directory)?
+        .ok_or_else(|| DirectoryError::NotFormatted { path: directory.into() })?;
+    let file = File::open(directory.join(META_PROPERTIES)).map_err(|it| io_error(directory, it))?;
     match cluster {
         Some(expected) if expected != meta.cluster_id => Err(DirectoryError::ForeignCluster {
             path: directory.into(),
@@ -259,7 +258,7 @@ pub fn open(
             node_id,
             directory_id: meta.directory_id,
             _lock: lock,
-            marker: Marker { directory: directory.into(), file: Arc::new(file) },
+            marker: RemovalDetector { directory: directory.into(), file: Arc::new(file) },
         }),
     }
 }
@@ -267,7 +266,7 @@ pub fn open(
 /// Rejects a log directory that belongs to Apache Kafka in KRaft mode. Its `meta.properties` looks
 /// like Janus's, but a Janus broker would lack the metadata of its topics and treat their logs as
 /// orphaned.
-pub fn refuse_kafka(directory: &Path) -> Result<(), DirectoryError> {
+pub fn reject_kraft_directory(directory: &Path) -> Result<(), DirectoryError> {
     // Treat the KRaft metadata log as present only if it is a directory, because migrating to Janus
     // replaces it with a plain file.
     let log = directory.join(KRAFT_LOG).is_dir().then_some(KRAFT_LOG);
@@ -277,18 +276,18 @@ pub fn refuse_kafka(directory: &Path) -> Result<(), DirectoryError> {
     }
 }
 
-struct Meta {
+struct MetaProperties {
     cluster_id: ClusterId,
     node_id: i32,
     directory_id: Uuid,
 }
 
-fn read(directory: &Path) -> Result<Option<Meta>, DirectoryError> {
+fn read_meta_properties(directory: &Path) -> Result<Option<MetaProperties>, DirectoryError> {
     let path = directory.join(META_PROPERTIES);
     let text = match text::read(&path).map_err(io::Error::from) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(unreadable(&path, error)),
+        Err(error) => return Err(io_error(&path, error)),
     };
     let (properties, errors) = properties::parse(&text);
     if properties.iter().any(|it| it.key == "version" && it.value.trim() == "0") {
@@ -298,7 +297,7 @@ fn read(directory: &Path) -> Result<Option<Meta>, DirectoryError> {
         let found = properties.iter().rev().find(|it| it.key == key);
         found.map(|it| it.value.trim()).ok_or_else(|| format!("{key} is missing"))
     };
-    let meta = || -> Result<Meta, String> {
+    let meta = || -> Result<MetaProperties, String> {
         if let Some(error) = errors.first() {
             return Err(format!("line {}: {}", error.line, error.reason));
         }
@@ -308,7 +307,7 @@ fn read(directory: &Path) -> Result<Option<Meta>, DirectoryError> {
         }
         let node_id = find("node.id")?;
         let directory_id = find("directory.id")?;
-        Ok(Meta {
+        Ok(MetaProperties {
             cluster_id: ClusterId::parse(find("cluster.id")?)?,
             node_id: node_id.parse().map_err(|_| format!("node.id '{node_id}' is not a number"))?,
             directory_id: parse_uuid(directory_id)
@@ -318,8 +317,8 @@ fn read(directory: &Path) -> Result<Option<Meta>, DirectoryError> {
     meta().map(Some).map_err(|reason| DirectoryError::Unreadable { path, reason })
 }
 
-/// Writes `meta.properties` atomically and durably.
-pub(crate) fn write(directory: &Path, text: &str) -> io::Result<()> {
+/// Writes atomically and durably.
+pub(crate) fn write_meta_properties(directory: &Path, text: &str) -> io::Result<()> {
     atomic_file::write(&directory.join(META_PROPERTIES), text.as_bytes())
 }
 
@@ -330,17 +329,17 @@ pub(crate) fn lock(directory: &Path) -> Result<Lock, DirectoryError> {
         .truncate(false)
         .write(true)
         .open(&path)
-        .map_err(|error| unreadable(&path, error))?;
+        .map_err(|error| io_error(&path, error))?;
     match file.try_lock() {
-        Ok(()) => exclude_kafka(Lock(file), directory),
+        Ok(()) => take_kafka_lock(Lock(file), directory),
         Err(TryLockError::WouldBlock) => Err(DirectoryError::Locked { path: directory.into() }),
-        Err(TryLockError::Error(error)) => Err(unreadable(&path, error)),
+        Err(TryLockError::Error(error)) => Err(io_error(&path, error)),
     }
 }
 
 /// Keeps Apache Kafka from using the directory by also taking the `fcntl` lock that Kafka uses. On
 /// a local file system, Janus's own `flock` does not block that lock.
-fn exclude_kafka(lock: Lock, directory: &Path) -> Result<Lock, DirectoryError> {
+fn take_kafka_lock(lock: Lock, directory: &Path) -> Result<Lock, DirectoryError> {
     let try_lock = || fcntl_lock(&lock.0, FlockOperation::NonBlockingLockExclusive);
     let locked = try_lock().or_else(|_| {
         // Release this process's `flock` and retry, because on NFS it conflicts with `fcntl` locks.
@@ -352,11 +351,11 @@ fn exclude_kafka(lock: Lock, directory: &Path) -> Result<Lock, DirectoryError> {
         Err(Errno::AGAIN | Errno::ACCESS) => {
             Err(DirectoryError::LockedByKafka { path: directory.into() })
         }
-        Err(error) => Err(unreadable(&directory.join(LOCK), error.into())),
+        Err(error) => Err(io_error(&directory.join(LOCK), error.into())),
     }
 }
 
-pub(crate) fn unreadable(path: &Path, error: io::Error) -> DirectoryError {
+pub(crate) fn io_error(path: &Path, error: io::Error) -> DirectoryError {
     let (path, reason) = (path.into(), error.to_string());
     match access_advice(&error) {
         Some(advice) => DirectoryError::Inaccessible { path, reason, advice },
@@ -412,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_of_kafka_is_refused_by_name_and_left_alone() {
+    fn a_kraft_directory_is_rejected_and_left_unchanged() {
         let temporary = tempfile::tempdir().unwrap();
         let path = temporary.path();
         format(path, cluster(), 1, Uuid::from_bytes([7; 16])).unwrap();
@@ -432,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_or_newer_file_is_refused_with_its_reason() {
+    fn a_corrupt_or_newer_meta_properties_is_rejected_with_a_reason() {
         let temporary = tempfile::tempdir().unwrap();
         let id = format_uuid(&Uuid::from_bytes([7; 16]));
         for (text, expected) in [
@@ -456,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn cluster_ids_have_one_spelling_and_no_leading_dash() {
+    fn cluster_ids_are_canonical_and_have_no_leading_dash() {
         assert_eq!(cluster().to_string(), "5L6g3nShT-eMCtK--X86sw");
         for text in [
             "",
@@ -476,7 +475,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_is_free_at_once_although_a_child_still_has_its_lock_file() {
+    fn dropping_a_directory_unlocks_it_even_if_a_child_has_the_descriptor() {
         let folder = tempfile::tempdir().unwrap();
         format(folder.path(), cluster(), 1, Uuid::from_bytes([7; 16])).unwrap();
         let first = open(folder.path(), 1, None).unwrap();

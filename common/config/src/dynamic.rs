@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    Key, Settings, Update, client_metrics_keys, group_keys, known_key, nearest, topic, topic_key,
-    topic_keys,
+    Key, Settings, UpdateMode, client_metrics_keys, group_keys, known_key, nearest, topic,
+    topic_key, topic_keys,
 };
 
 /// Validates one topic config.
 pub fn validate_topic_config(name: &str, value: &str) -> Result<(), String> {
-    let key = topic_key(name).ok_or_else(|| unknown("topic config name", name, topic_keys()))?;
+    let key = topic_key(name)
+        .ok_or_else(|| unknown_key_message("topic config name", name, topic_keys()))?;
     key.validate(value)?;
     if name == "remote.storage.enable" && value.trim().eq_ignore_ascii_case("true") {
         return Err("Tiered storage functionality is disabled in the broker. Topic cannot be \
@@ -27,17 +28,19 @@ pub fn validate_topic_configs(
     for (name, value) in values {
         validate_topic_config(name, value)?;
     }
-    validate_topic_together(broker, values)
+    validate_topic_constraints(broker, values)
 }
 
 /// Validates constraints between topic configs, such as the minimum and maximum compaction lag.
 /// Individually invalid values are ignored.
-pub fn validate_topic_together(
+pub fn validate_topic_constraints(
     broker: &Settings,
     values: &BTreeMap<String, String>,
 ) -> Result<(), String> {
     let lag = |name: &str| -> i64 {
-        topic::value(broker, values, name).parse().expect("it was checked when it was set")
+        topic::effective_value(broker, values, name)
+            .parse()
+            .expect("it was checked when it was set")
     };
     let (min, max) = (lag("min.compaction.lag.ms"), lag("max.compaction.lag.ms"));
     if min > max {
@@ -55,14 +58,16 @@ pub fn validate_topic_together(
 pub fn validate_broker_config(name: &str, value: &str, one_broker: bool) -> Result<(), String> {
     let Some(key) = known_key(name) else { return Ok(()) };
     match key.update {
-        Update::ReadOnly => return Err(format!("Cannot update these configs dynamically: {name}")),
-        Update::PerBroker if !one_broker => {
+        UpdateMode::ReadOnly => {
+            return Err(format!("Cannot update these configs dynamically: {name}"));
+        }
+        UpdateMode::PerBroker if !one_broker => {
             return Err(format!(
                 "Cannot update these configs at default cluster level, per-broker configs must be \
                  used: {name}"
             ));
         }
-        Update::PerBroker | Update::ClusterWide => {}
+        UpdateMode::PerBroker | UpdateMode::ClusterWide => {}
     }
     if key.is_sensitive() {
         return Err(format!(
@@ -80,7 +85,7 @@ pub fn validate_broker_config(name: &str, value: &str, one_broker: bool) -> Resu
 
 /// The entries of `max.connections.per.ip.overrides`, or `None` if one is malformed.
 pub fn parse_connection_overrides(value: &str) -> Option<Vec<(&str, usize)>> {
-    let entries = crate::key::elements(value).map(|entry| {
+    let entries = crate::key::list_elements(value).map(|entry| {
         let (host, count) = entry.rsplit_once(':')?;
         Some((host.trim().trim_matches(['[', ']']), count.trim().parse().ok()?))
     });
@@ -90,17 +95,19 @@ pub fn parse_connection_overrides(value: &str) -> Option<Vec<(&str, usize)>> {
 /// Validates one group config.
 pub fn validate_group_config(name: &str, value: &str) -> Result<(), String> {
     let key = group_keys().find(|key| key.name == name);
-    key.ok_or_else(|| unknown("group config name", name, group_keys()))?.validate(value)
+    key.ok_or_else(|| unknown_key_message("group config name", name, group_keys()))?.validate(value)
 }
 
 /// Validates one config of a client metrics subscription.
 pub fn validate_client_metrics_config(name: &str, value: &str) -> Result<(), String> {
     let key = client_metrics_keys().find(|key| key.name == name);
-    key.ok_or_else(|| unknown("client metrics configuration", name, client_metrics_keys()))?
-        .validate(value)
+    key.ok_or_else(|| {
+        unknown_key_message("client metrics configuration", name, client_metrics_keys())
+    })?
+    .validate(value)
 }
 
-fn unknown(what: &str, name: &str, keys: impl Iterator<Item = &'static Key>) -> String {
+fn unknown_key_message(what: &str, name: &str, keys: impl Iterator<Item = &'static Key>) -> String {
     match nearest(name, keys) {
         Some(near) => format!("Unknown {what}: {name} (did you mean {near}?)"),
         None => format!("Unknown {what}: {name}"),
@@ -112,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topic_values_are_checked_with_kafkas_words() {
+    fn invalid_topic_configs_get_kafkas_error_messages() {
         for (name, value, expected) in [
             (
                 "retention.ms",
@@ -154,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn compaction_lags_must_fit_together() {
+    fn min_compaction_lag_must_not_exceed_the_max() {
         let values = [("min.compaction.lag.ms", "10"), ("max.compaction.lag.ms", "5")];
         let values = values.map(|(key, value)| (key.to_string(), value.to_string())).into();
         let error = validate_topic_configs(&Settings::default(), &values).unwrap_err();

@@ -33,8 +33,7 @@ pub enum Origin {
 }
 
 impl ConfigErrors {
-    /// Returns `value` if `errors` is empty, and the errors otherwise.
-    pub(crate) fn or<T>(mut errors: Vec<ConfigError>, value: T) -> Result<T, Self> {
+    pub(crate) fn value_or_errors<T>(mut errors: Vec<ConfigError>, value: T) -> Result<T, Self> {
         if errors.is_empty() {
             return Ok(value);
         }

@@ -12,8 +12,8 @@ use uuid::Uuid;
 
 use crate::client_properties;
 use crate::directory::{
-    ClusterId, DirectoryError, LOCK, META_PROPERTIES, format_uuid, lock, parse_uuid, refuse_kafka,
-    unreadable, write,
+    ClusterId, DirectoryError, LOCK, META_PROPERTIES, format_uuid, io_error, lock, parse_uuid,
+    reject_kraft_directory, write_meta_properties,
 };
 
 /// Whether a log directory is currently formatted for Apache Kafka or for Janus.
@@ -24,7 +24,7 @@ pub enum Owner {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Identity {
+pub struct DirectoryIdentity {
     pub owner: Owner,
     pub cluster_id: ClusterId,
     pub node_id: i32,
@@ -33,13 +33,13 @@ pub struct Identity {
 
 /// Reads a directory's owner and IDs from `meta.properties`. Takes no lock, so it works while a
 /// server is running.
-pub fn identify(directory: &Path) -> Result<Identity, DirectoryError> {
-    refuse_kafka(directory)?;
+pub fn identify(directory: &Path) -> Result<DirectoryIdentity, DirectoryError> {
+    reject_kraft_directory(directory)?;
     read(&directory.join(META_PROPERTIES))
 }
 
 /// Reads the IDs of a KRaft directory, before or after its migration to Janus.
-pub fn identify_kraft(directory: &Path) -> Result<Identity, DirectoryError> {
+pub fn identify_kraft(directory: &Path) -> Result<DirectoryIdentity, DirectoryError> {
     let path = directory.join(META_PROPERTIES);
     let identity = read(&path)?;
     if identity.owner == Owner::Kafka || identity.directory_id.is_none() {
@@ -57,9 +57,9 @@ pub fn check_unused(directory: &Path) -> Result<(), DirectoryError> {
 
 /// Rewrites `meta.properties` so that `to` (Kafka or Janus) can open the directory, unless it
 /// already can. `new_id` is used if the directory has never had an ID.
-pub fn hand_over(directory: &Path, to: Owner, new_id: Uuid) -> Result<(), DirectoryError> {
+pub fn change_owner(directory: &Path, to: Owner, new_id: Uuid) -> Result<(), DirectoryError> {
     let _lock = lock(directory)?;
-    let Identity { owner, cluster_id, node_id, directory_id } = identify(directory)?;
+    let DirectoryIdentity { owner, cluster_id, node_id, directory_id } = identify(directory)?;
     if owner == to {
         return Ok(());
     }
@@ -85,7 +85,7 @@ pub fn hand_over(directory: &Path, to: Owner, new_id: Uuid) -> Result<(), Direct
         let (current, backup) = (directory.join(META_PROPERTIES), saved(owner));
         fs::copy(&current, &backup)?;
         fs::File::open(&backup)?.sync_all()?;
-        write(directory, &text)?;
+        write_meta_properties(directory, &text)?;
         // Make the directory's owner the owner of the new files, in case this runs as root. Ignore
         // errors, because only root can call `chown` and only root needs to.
         let user = directory.metadata()?;
@@ -94,10 +94,10 @@ pub fn hand_over(directory: &Path, to: Owner, new_id: Uuid) -> Result<(), Direct
         }
         Ok(())
     };
-    replace().map_err(|error| unreadable(directory, error))
+    replace().map_err(|error| io_error(directory, error))
 }
 
-fn read(path: &Path) -> Result<Identity, DirectoryError> {
+fn read(path: &Path) -> Result<DirectoryIdentity, DirectoryError> {
     let invalid = |reason: String| DirectoryError::Unreadable { path: path.into(), reason };
     let values = client_properties::read(path).map_err(|error| invalid(error.to_string()))?;
     let value = |key: &str| values.get(key).ok_or_else(|| invalid(format!("{key} is missing")));
@@ -113,7 +113,7 @@ fn read(path: &Path) -> Result<Identity, DirectoryError> {
         advice: "give the stopped cluster a new ID; see \
                  docs/operations/migrate-from-kraft.md#changing-the-cluster-id",
     };
-    Ok(Identity {
+    Ok(DirectoryIdentity {
         owner,
         cluster_id: ClusterId::parse(value("cluster.id")?).map_err(unsupported_id)?,
         node_id: value(id_key)?
@@ -129,7 +129,7 @@ mod tests {
     use crate::directory;
 
     #[test]
-    fn a_directory_passes_back_and_forth_and_keeps_its_id() {
+    fn a_directory_keeps_its_id_when_converted_to_kafka_and_back() {
         let temporary = tempfile::tempdir().unwrap();
         let (path, id) = (temporary.path(), Uuid::from_u128(7));
         let kafkas = "version=0\ncluster.id=5L6g3nShT-eMCtK--X86sw\nbroker.id=3\n";
@@ -137,14 +137,14 @@ mod tests {
         let error = directory::open(path, 3, None).unwrap_err();
         assert!(error.to_string().contains("janus adopt"), "{error}");
         for new_id in [id, Uuid::from_u128(8)] {
-            hand_over(path, Owner::Janus, new_id).unwrap();
-            hand_over(path, Owner::Janus, Uuid::nil()).unwrap();
+            change_owner(path, Owner::Janus, new_id).unwrap();
+            change_owner(path, Owner::Janus, Uuid::nil()).unwrap();
             let open = directory::open(path, 3, None).unwrap();
             assert_eq!(open.directory_id, id);
-            let error = hand_over(path, Owner::Kafka, new_id).unwrap_err();
+            let error = change_owner(path, Owner::Kafka, new_id).unwrap_err();
             assert!(matches!(error, DirectoryError::Locked { .. }), "{error}");
             drop(open);
-            hand_over(path, Owner::Kafka, new_id).unwrap();
+            change_owner(path, Owner::Kafka, new_id).unwrap();
             assert_eq!(fs::read_to_string(path.join(META_PROPERTIES)).unwrap(), kafkas);
         }
     }

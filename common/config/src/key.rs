@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::fmt;
 use std::sync::LazyLock;
 
-pub(crate) use crate::address::elements;
+pub(crate) use crate::address::list_elements;
 pub use crate::address::parse_host_port;
 use crate::address::{ConnectString, VoterAddress};
 use crate::keys;
@@ -19,17 +19,17 @@ pub struct Key {
     /// The default value, if there is one.
     pub default: Option<&'static str>,
     /// The constraint on the value, in addition to its type.
-    pub check: Check,
+    pub check: Constraint,
     /// A one-line description of the key.
     pub doc: &'static str,
     /// The server role or resource type that the key applies to.
     pub scope: Scope,
     /// Whether and how the key can be updated dynamically.
-    pub update: Update,
+    pub update: UpdateMode,
     /// For a topic key, the broker keys that supply its default. The first one that is set applies.
     pub synonyms: &'static [&'static str],
     /// Whether Janus implements, ignores or rejects the key.
-    pub usage: Usage,
+    pub usage: Support,
     /// Whether the key is hidden from clients, because it is only for tests and benchmarks.
     pub internal: bool,
 }
@@ -53,7 +53,7 @@ pub enum Type {
 
 /// A constraint on a config value, in addition to its type.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Check {
+pub enum Constraint {
     Any,
     AtLeast(i64),
     Between(i64, i64),
@@ -90,7 +90,7 @@ pub enum Scope {
 
 /// Whether a server's key can be changed while it runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Update {
+pub enum UpdateMode {
     ReadOnly,
     /// The key can be updated dynamically, but only per broker.
     PerBroker,
@@ -100,7 +100,7 @@ pub enum Update {
 
 /// Whether Janus implements, ignores or rejects a config key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Usage {
+pub enum Support {
     Used,
     /// A Kafka key that Janus ignores. Setting it logs one warning.
     Unused,
@@ -135,40 +135,40 @@ impl Key {
         }
         let number = number.unwrap_or_default();
         match self.check {
-            Check::Any => Ok(()),
-            Check::AtLeast(low) if number < low as f64 => {
+            Constraint::Any => Ok(()),
+            Constraint::AtLeast(low) if number < low as f64 => {
                 invalid(format!("Value must be at least {low}"))
             }
-            Check::Between(low, _) if number < low as f64 => {
+            Constraint::Between(low, _) if number < low as f64 => {
                 invalid(format!("Value must be at least {low}"))
             }
-            Check::Between(_, high) if number > high as f64 => {
+            Constraint::Between(_, high) if number > high as f64 => {
                 invalid(format!("Value must be no more than {high}"))
             }
-            Check::BetweenOr(low, i64::MAX, other)
+            Constraint::BetweenOr(low, i64::MAX, other)
                 if number != other as f64 && number < low as f64 =>
             {
                 invalid(format!("Value must be at least {low} or equal to {other}"))
             }
-            Check::BetweenOr(low, high, other)
+            Constraint::BetweenOr(low, high, other)
                 if number != other as f64 && !(low as f64..=high as f64).contains(&number) =>
             {
                 invalid(format!("Value must be between {low} and {high} or equal to {other}"))
             }
-            Check::Fraction(low, _) if number < low => {
+            Constraint::Fraction(low, _) if number < low => {
                 invalid(format!("Value must be at least {low}"))
             }
-            Check::Fraction(_, high) if number > high => {
+            Constraint::Fraction(_, high) if number > high => {
                 invalid(format!("Value must be no more than {high}"))
             }
-            Check::OneOf(words) | Check::OneOfIgnoringCase(words) => {
+            Constraint::OneOf(words) | Constraint::OneOfIgnoringCase(words) => {
                 let same = |a: &str, b: &str| match self.check {
-                    Check::OneOf(_) => a == b,
+                    Constraint::OneOf(_) => a == b,
                     _ => a.eq_ignore_ascii_case(b),
                 };
                 let known = |it: &str| words.iter().any(|word| same(word, it));
                 let bad = match self.kind {
-                    Type::List => elements(value).find(|it| !known(it)),
+                    Type::List => list_elements(value).find(|it| !known(it)),
                     _ => Some(value).filter(|it| !known(it)),
                 };
                 match bad {
@@ -176,25 +176,25 @@ impl Key {
                     None => Ok(()),
                 }
             }
-            Check::NotEmpty if value.is_empty() => invalid("String must be non-empty".into()),
-            Check::ThrottledReplicas if !are_throttled_replicas(value) => invalid(format!(
+            Constraint::NotEmpty if value.is_empty() => invalid("String must be non-empty".into()),
+            Constraint::ThrottledReplicas if !is_throttled_replica_list(value) => invalid(format!(
                 "{} must be the literal '*' or a list of replicas in the following format: \
                  [partitionId]:[brokerId],[partitionId]:[brokerId],...",
                 self.name
             )),
-            Check::Each(separator, form) => {
-                match elements(value).find(|it| !is_endpoint(it, separator)) {
+            Constraint::Each(separator, form) => {
+                match list_elements(value).find(|it| !is_endpoint(it, separator)) {
                     Some(element) => invalid(format!("'{element}' is not in the form {form}")),
                     None => Ok(()),
                 }
             }
-            Check::AddressMap => match elements(value).find(|it| !is_address_pair(it)) {
+            Constraint::AddressMap => match list_elements(value).find(|it| !is_address_pair(it)) {
                 Some(element) => {
                     invalid(format!("'{element}' is not in the form HOST:PORT=HOST:PORT"))
                 }
                 None => Ok(()),
             },
-            Check::Connect if !value.is_empty() => match ConnectString::parse(value) {
+            Constraint::Connect if !value.is_empty() => match ConnectString::parse(value) {
                 Ok(_) => Ok(()),
                 Err(error) => invalid(error.to_string()),
             },
@@ -208,7 +208,7 @@ impl Key {
     }
 
     /// Whether clients must not see this value: a password, or a URL that contains one.
-    pub(crate) fn hides(&self, value: &str) -> bool {
+    pub(crate) fn hides_value(&self, value: &str) -> bool {
         let authority = value.split_once("://").and_then(|(_, rest)| rest.split('/').next());
         self.is_sensitive()
             || self.name.ends_with(".url") && authority.is_some_and(|it| it.contains('@'))
@@ -219,12 +219,12 @@ impl Key {
             name,
             kind,
             default,
-            check: Check::Any,
+            check: Constraint::Any,
             doc: "",
             scope: Scope::Topic,
-            update: Update::ReadOnly,
+            update: UpdateMode::ReadOnly,
             synonyms: &[],
-            usage: Usage::Used,
+            usage: Support::Used,
             internal: false,
         }
     }
@@ -243,28 +243,28 @@ macro_rules! words {
 
 words! {
     doc(doc: &'static str): doc = doc.trim_ascii();
-    at_least(low: i64): check = Check::AtLeast(low);
-    between(low: i64, high: i64): check = Check::Between(low, high);
-    between_or(low: i64, high: i64, other: i64): check = Check::BetweenOr(low, high, other);
-    fraction(low: f64, high: f64): check = Check::Fraction(low, high);
-    one_of(words: &'static [&'static str]): check = Check::OneOf(words);
-    one_of_ignoring_case(words: &'static [&'static str]): check = Check::OneOfIgnoringCase(words);
-    not_empty: check = Check::NotEmpty;
-    throttled_replicas: check = Check::ThrottledReplicas;
-    address_map: check = Check::AddressMap;
-    connect: check = Check::Connect;
-    each(separator: &'static str, form: &'static str): check = Check::Each(separator, form);
+    at_least(low: i64): check = Constraint::AtLeast(low);
+    between(low: i64, high: i64): check = Constraint::Between(low, high);
+    between_or(low: i64, high: i64, other: i64): check = Constraint::BetweenOr(low, high, other);
+    fraction(low: f64, high: f64): check = Constraint::Fraction(low, high);
+    one_of(words: &'static [&'static str]): check = Constraint::OneOf(words);
+    one_of_ignoring_case(words: &'static [&'static str]): check = Constraint::OneOfIgnoringCase(words);
+    not_empty: check = Constraint::NotEmpty;
+    throttled_replicas: check = Constraint::ThrottledReplicas;
+    address_map: check = Constraint::AddressMap;
+    connect: check = Constraint::Connect;
+    each(separator: &'static str, form: &'static str): check = Constraint::Each(separator, form);
     broker: scope = Scope::Broker;
     controller: scope = Scope::Controller;
     both: scope = Scope::Both;
     group: scope = Scope::Group;
     client_metrics: scope = Scope::ClientMetrics;
-    per_broker: update = Update::PerBroker;
-    cluster_wide: update = Update::ClusterWide;
+    per_broker: update = UpdateMode::PerBroker;
+    cluster_wide: update = UpdateMode::ClusterWide;
     synonyms(synonyms: &'static [&'static str]): synonyms = synonyms;
-    unused: usage = Usage::Unused;
-    refused: usage = Usage::Refused;
-    retired: usage = Usage::Retired;
+    unused: usage = Support::Unused;
+    refused: usage = Support::Refused;
+    retired: usage = Support::Retired;
     internal: internal = true;
 }
 
@@ -329,21 +329,23 @@ impl fmt::Display for Type {
     }
 }
 
-impl fmt::Display for Check {
+impl fmt::Display for Constraint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Check::Any => Ok(()),
-            Check::AtLeast(low) => write!(f, "at least {low}"),
-            Check::Between(low, high) => write!(f, "{low} to {high}"),
-            Check::BetweenOr(low, i64::MAX, other) => write!(f, "at least {low}, or {other}"),
-            Check::BetweenOr(low, high, other) => write!(f, "{low} to {high}, or {other}"),
-            Check::Fraction(low, high) => write!(f, "{low} to {high}"),
-            Check::OneOf(words) | Check::OneOfIgnoringCase(words) => f.write_str(&words.join(", ")),
-            Check::NotEmpty => f.write_str("not empty"),
-            Check::ThrottledReplicas => f.write_str("* or partition:broker,..."),
-            Check::Each(_, form) => write!(f, "{form},..."),
-            Check::AddressMap => f.write_str("HOST:PORT=HOST:PORT,..."),
-            Check::Connect => f.write_str("HOST:PORT,.../PATH"),
+            Constraint::Any => Ok(()),
+            Constraint::AtLeast(low) => write!(f, "at least {low}"),
+            Constraint::Between(low, high) => write!(f, "{low} to {high}"),
+            Constraint::BetweenOr(low, i64::MAX, other) => write!(f, "at least {low}, or {other}"),
+            Constraint::BetweenOr(low, high, other) => write!(f, "{low} to {high}, or {other}"),
+            Constraint::Fraction(low, high) => write!(f, "{low} to {high}"),
+            Constraint::OneOf(words) | Constraint::OneOfIgnoringCase(words) => {
+                f.write_str(&words.join(", "))
+            }
+            Constraint::NotEmpty => f.write_str("not empty"),
+            Constraint::ThrottledReplicas => f.write_str("* or partition:broker,..."),
+            Constraint::Each(_, form) => write!(f, "{form},..."),
+            Constraint::AddressMap => f.write_str("HOST:PORT=HOST:PORT,..."),
+            Constraint::Connect => f.write_str("HOST:PORT,.../PATH"),
         }
     }
 }
@@ -387,7 +389,7 @@ pub fn nearest(name: &str, keys: impl Iterator<Item = &'static Key>) -> Option<&
         return None;
     }
     let bound = (name.len() / 3).clamp(1, 5);
-    keys.filter(|key| key.usage != Usage::Retired)
+    keys.filter(|key| key.usage != Support::Retired)
         .map(|key| (strsim::osa_distance(name, key.name), key.name))
         .filter(|(distance, _)| *distance <= bound)
         .min()
@@ -402,10 +404,10 @@ pub(crate) fn parse_bool(value: &str) -> Option<bool> {
     }
 }
 
-fn are_throttled_replicas(value: &str) -> bool {
+fn is_throttled_replica_list(value: &str) -> bool {
     let is_number = |it: &str| !it.is_empty() && it.bytes().all(|byte| byte.is_ascii_digit());
     value == "*"
-        || elements(value).all(|it| {
+        || list_elements(value).all(|it| {
             it.split_once(':')
                 .is_some_and(|(partition, broker)| is_number(partition) && is_number(broker))
         })

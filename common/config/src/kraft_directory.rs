@@ -9,7 +9,7 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
 
-use crate::directory::{DirectoryError, KRAFT_BOOTSTRAP, KRAFT_LOG, LOCK, lock, unreadable};
+use crate::directory::{DirectoryError, KRAFT_BOOTSTRAP, KRAFT_LOG, LOCK, io_error, lock};
 
 const NOTICE: &str = "Janus has adopted this directory. `janus adopt undo` returns it to Kafka.\n";
 /// The prefix of the line that records the Janus controller's directory. The line is in the
@@ -19,11 +19,15 @@ const CONTROLLER_PREFIX: &str = "Controller: ";
 /// The path of Kafka's metadata log, before or after [`adopt`] has renamed it.
 pub fn metadata_log(directory: &Path) -> PathBuf {
     let original = directory.join(KRAFT_LOG);
-    if !original.is_dir() && is_adopted(directory) { saved(directory, KRAFT_LOG) } else { original }
+    if !original.is_dir() && is_adopted(directory) {
+        backup_path(directory, KRAFT_LOG)
+    } else {
+        original
+    }
 }
 
 pub fn is_adopted(directory: &Path) -> bool {
-    [KRAFT_LOG, KRAFT_BOOTSTRAP].iter().any(|name| saved(directory, name).exists())
+    [KRAFT_LOG, KRAFT_BOOTSTRAP].iter().any(|name| backup_path(directory, name).exists())
 }
 
 /// The Janus controller's directory that [`adopt`] recorded for this node, if any.
@@ -35,8 +39,8 @@ pub fn controller_directory(directory: &Path) -> Option<PathBuf> {
 /// Converts a KRaft directory for Janus by renaming Kafka's metadata files. Idempotent.
 /// `controller` is the directory of the Janus controller that has imported the metadata.
 pub fn adopt(directory: &Path, controller: Option<&Path>) -> Result<(), DirectoryError> {
-    change(directory, || {
-        let (log, saved_log) = (directory.join(KRAFT_LOG), saved(directory, KRAFT_LOG));
+    edit_locked(directory, || {
+        let (log, saved_log) = (directory.join(KRAFT_LOG), backup_path(directory, KRAFT_LOG));
         if log.is_dir() {
             fs::rename(&log, &saved_log)?;
         }
@@ -45,15 +49,21 @@ pub fn adopt(directory: &Path, controller: Option<&Path>) -> Result<(), Director
             let text = NOTICE.to_owned() + &controller.unwrap_or_default();
             atomic_file::write(&log, text.as_bytes())?;
         }
-        rename_if_present(&directory.join(KRAFT_BOOTSTRAP), &saved(directory, KRAFT_BOOTSTRAP))
+        rename_if_present(
+            &directory.join(KRAFT_BOOTSTRAP),
+            &backup_path(directory, KRAFT_BOOTSTRAP),
+        )
     })
 }
 
 /// Reverts [`adopt`], so that Kafka can use the directory again. Idempotent.
 pub fn restore(directory: &Path) -> Result<(), DirectoryError> {
-    change(directory, || {
-        rename_if_present(&saved(directory, KRAFT_BOOTSTRAP), &directory.join(KRAFT_BOOTSTRAP))?;
-        let (log, saved_log) = (directory.join(KRAFT_LOG), saved(directory, KRAFT_LOG));
+    edit_locked(directory, || {
+        rename_if_present(
+            &backup_path(directory, KRAFT_BOOTSTRAP),
+            &directory.join(KRAFT_BOOTSTRAP),
+        )?;
+        let (log, saved_log) = (directory.join(KRAFT_LOG), backup_path(directory, KRAFT_LOG));
         if log.is_file() && saved_log.exists() {
             fs::remove_file(&log)?;
         }
@@ -61,16 +71,19 @@ pub fn restore(directory: &Path) -> Result<(), DirectoryError> {
     })
 }
 
-fn change(directory: &Path, edit: impl FnOnce() -> io::Result<()>) -> Result<(), DirectoryError> {
+fn edit_locked(
+    directory: &Path,
+    edit: impl FnOnce() -> io::Result<()>,
+) -> Result<(), DirectoryError> {
     let _lock = lock(directory)?;
     // Give the lock file to the directory's owner, so that the server can open it if root ran this.
     if let Ok(user) = directory.metadata() {
         chown(directory.join(LOCK), Some(user.uid()), Some(user.gid())).ok();
     }
-    edit().and_then(|()| File::open(directory)?.sync_all()).map_err(|it| unreadable(directory, it))
+    edit().and_then(|()| File::open(directory)?.sync_all()).map_err(|it| io_error(directory, it))
 }
 
-fn saved(directory: &Path, name: &str) -> PathBuf {
+fn backup_path(directory: &Path, name: &str) -> PathBuf {
     directory.join(format!("{name}.kafka"))
 }
 

@@ -43,25 +43,26 @@ pub mod typed;
 mod variable;
 
 pub use authorizer::STANDARD_AUTHORIZER;
-pub use describe::Described;
+pub use describe::DescribedConfig;
 pub use dynamic::{
     parse_connection_overrides, validate_broker_config, validate_client_metrics_config,
-    validate_group_config, validate_topic_config, validate_topic_configs, validate_topic_together,
+    validate_group_config, validate_topic_config, validate_topic_configs,
+    validate_topic_constraints,
 };
 pub use error::{ConfigError, ConfigErrors, Origin};
 pub use key::{
-    Check, Key, Scope, Type, Update, Usage, client_metrics_keys, group_keys, nearest,
+    Constraint, Key, Scope, Support, Type, UpdateMode, client_metrics_keys, group_keys, nearest,
     parse_host_port, server_key, server_keys, topic_key, topic_keys,
 };
 pub use keys::SERVER as SERVER_SECTIONS;
-pub use listener_keys::{known_key, listener_key};
+pub use listener_keys::{known_key, parse_listener_key};
 pub use listeners::{Listener, Listeners, METRICS_LISTENER, SecurityProtocol, host_name};
 pub use loader::{LITERAL_VARIABLES, environment};
 pub use properties::{property_line, set_in_text};
 pub use properties_file::{InvalidLine, PropertiesFile};
-pub use server::{Role, Server};
+pub use server::{Role, ServerConfig};
 pub use settings::{DynamicSettings, Settings};
 pub use source::Source;
 pub use topic::{CompressionType, Synonym, TimestampType, TopicSettings};
 pub use typed::{DynamicSetting, Setting};
-pub use variable::Variable;
+pub use variable::VariableKind;

@@ -47,7 +47,7 @@ pub(crate) fn is_per_listener(key: &Key) -> bool {
 
 /// Splits a `listener.name.*` config name into its scope (`NAME` or `NAME.MECHANISM`) and the key
 /// that it sets.
-pub fn listener_key(name: &str) -> Option<(&str, &'static Key)> {
+pub fn parse_listener_key(name: &str) -> Option<(&str, &'static Key)> {
     const NAME_BYTES_MAX: usize = 512;
     let rest = name.strip_prefix(PREFIX).filter(|_| name.len() <= NAME_BYTES_MAX)?;
     rest.match_indices('.').find_map(|(dot, _)| {
@@ -58,5 +58,5 @@ pub fn listener_key(name: &str) -> Option<(&str, &'static Key)> {
 
 /// The server key that a name sets, with or without a listener prefix.
 pub fn known_key(name: &str) -> Option<&'static Key> {
-    server_key(name).or_else(|| Some(listener_key(name)?.1))
+    server_key(name).or_else(|| Some(parse_listener_key(name)?.1))
 }

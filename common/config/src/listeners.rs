@@ -6,7 +6,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 
 use crate::address::{self, VoterAddress, is_wildcard};
-use crate::key::{elements, parse_host_port};
+use crate::key::{list_elements, parse_host_port};
 use crate::typed::List;
 use crate::{ConfigError, ConfigErrors, Setting, Settings, setting};
 
@@ -54,8 +54,8 @@ impl Listeners {
     /// Parses a broker's listeners, excluding controller listeners, and returns all errors
     /// together. A listener without a host advertises `host_name`.
     pub fn of_broker(settings: &Settings, host_name: &str) -> Result<Self, ConfigErrors> {
-        let controllers = controller_names(settings);
-        let mut reader = Reader { settings, errors: Vec::new() };
+        let controllers = controller_listener_names(settings);
+        let mut reader = ListenerParser { settings, errors: Vec::new() };
         let all = reader.listeners(host_name, &controllers);
         let listeners: Vec<Listener> =
             all.into_iter().filter(|it| !controllers.contains(&it.name)).collect();
@@ -67,14 +67,14 @@ impl Listeners {
                  configures a controller",
             );
         }
-        let inter_broker = reader.inter_broker(&listeners);
+        let inter_broker = reader.inter_broker_listener_name(&listeners);
         reader.finish(listeners, inter_broker, controllers.first().cloned())
     }
 
     /// The one listener of a controller, which `controller.listener.names` names.
     pub fn of_controller(settings: &Settings, host_name: &str) -> Result<Self, ConfigErrors> {
-        let controllers = controller_names(settings);
-        let mut reader = Reader { settings, errors: Vec::new() };
+        let controllers = controller_listener_names(settings);
+        let mut reader = ListenerParser { settings, errors: Vec::new() };
         let all = reader.listeners(host_name, &controllers);
         let listeners: Vec<Listener> =
             all.into_iter().filter(|it| controllers.contains(&it.name)).collect();
@@ -98,8 +98,8 @@ impl Listeners {
         reader.finish(listeners, String::new(), controller)
     }
 
-    /// Looks up a listener by name, ignoring case.
-    pub fn named(&self, name: &str) -> Option<&Listener> {
+    /// Ignores case.
+    pub fn find_by_name(&self, name: &str) -> Option<&Listener> {
         self.listeners.iter().find(|it| it.name.eq_ignore_ascii_case(name))
     }
 }
@@ -127,7 +127,7 @@ impl Listener {
     /// The bind address as `host:port`, for log and error messages.
     pub fn bind_address(&self) -> String {
         let host = if self.host.is_empty() { "0.0.0.0" } else { &self.host };
-        address::endpoint(host, self.port)
+        address::format_host_port(host, self.port)
     }
 }
 
@@ -173,17 +173,17 @@ struct Endpoint {
     port: u16,
 }
 
-fn controller_names(settings: &Settings) -> Vec<String> {
+fn controller_listener_names(settings: &Settings) -> Vec<String> {
     settings.get(setting!("controller.listener.names")).iter().map(|it| it.to_uppercase()).collect()
 }
 
 /// Parses the listener settings and collects their errors.
-struct Reader<'a> {
+struct ListenerParser<'a> {
     settings: &'a Settings,
     errors: Vec<ConfigError>,
 }
 
-impl Reader<'_> {
+impl ListenerParser<'_> {
     fn fail(
         &mut self,
         key: impl AsRef<str>,
@@ -203,7 +203,7 @@ impl Reader<'_> {
             (std::mem::take(&mut self.errors), controller.unwrap_or_default());
         let controller_protocol =
             self.protocols().remove(&controller).unwrap_or(SecurityProtocol::Plaintext);
-        ConfigErrors::or(
+        ConfigErrors::value_or_errors(
             errors,
             Listeners { listeners, inter_broker, controller, controller_protocol },
         )
@@ -234,7 +234,7 @@ impl Reader<'_> {
             let told = advertised.iter().find(|told| told.name == it.name).unwrap_or(&it);
             let names_no_host = told.host.is_empty() || (is_controller && is_wildcard(&told.host));
             let (advertised_host, advertised_port) =
-                match self.own_voter().filter(|_| is_controller) {
+                match self.own_voter_address().filter(|_| is_controller) {
                     _ if !names_no_host => (told.host.clone(), told.port),
                     Some(voter) => (voter.host, voter.port),
                     None => (host_name.to_owned(), told.port),
@@ -266,7 +266,7 @@ impl Reader<'_> {
     }
 
     /// This server's entry in `controller.quorum.voters`, at which the other voters reach it.
-    fn own_voter(&self) -> Option<VoterAddress> {
+    fn own_voter_address(&self) -> Option<VoterAddress> {
         let id = self.settings.get(setting!("node.id"))?;
         self.settings.voters().into_iter().find(|it| it.id == id && !is_wildcard(&it.host))
     }
@@ -298,7 +298,7 @@ impl Reader<'_> {
     fn protocols(&mut self) -> BTreeMap<String, SecurityProtocol> {
         let key = setting!("listener.security.protocol.map").allow_static();
         let mut protocols = BTreeMap::new();
-        for entry in elements(self.settings.get(key)) {
+        for entry in list_elements(self.settings.get(key)) {
             let pair = entry.split_once(':').map(|(name, it)| (name.trim(), it.trim()));
             let Some((name, protocol)) = pair.filter(|(name, _)| !name.is_empty()) else {
                 let reason = format!("{key}: '{entry}' is not in the form NAME:PROTOCOL");
@@ -357,13 +357,13 @@ impl Reader<'_> {
             .collect();
         for (index, endpoint) in endpoints.iter().enumerate() {
             let before = endpoints[..index].iter();
-            let clash = before.clone().find(|it| share(&it.host, it.port, endpoint));
+            let clash = before.clone().find(|it| addresses_conflict(&it.host, it.port, endpoint));
             if let Some(other) = clash {
                 let (a, b, port) = (&other.name, &endpoint.name, other.port);
                 let reason = format!("listeners: {a} and {b} both use port {port}");
                 self.fail("listeners", reason, "use a different port for each listener");
             }
-            if watched.iter().any(|(host, port)| share(host, *port, endpoint)) {
+            if watched.iter().any(|(host, port)| addresses_conflict(host, *port, endpoint)) {
                 let key = "janus.metrics.listener";
                 let (name, port) = (&endpoint.name, endpoint.port);
                 let reason = format!("{key}: port {port} is already used by listener {name}");
@@ -372,7 +372,7 @@ impl Reader<'_> {
         }
     }
 
-    fn inter_broker(&mut self, listeners: &[Listener]) -> String {
+    fn inter_broker_listener_name(&mut self, listeners: &[Listener]) -> String {
         let key = setting!("inter.broker.listener.name");
         let names: Vec<&str> = listeners.iter().map(|it| it.name.as_str()).collect();
         let options = format!("choose one of {}", names.join(", "));
@@ -415,8 +415,7 @@ impl Reader<'_> {
     }
 }
 
-/// Whether two bind addresses conflict.
-fn share(host: &str, port: u16, with: &Endpoint) -> bool {
+fn addresses_conflict(host: &str, port: u16, with: &Endpoint) -> bool {
     let family = |host: &str| host.parse::<IpAddr>().ok().map(|address| address.is_ipv4());
     let both_families = matches!((family(host), family(&with.host)), (Some(a), Some(b)) if a != b);
     port == with.port && port != 0 && !both_families
@@ -426,14 +425,14 @@ fn share(host: &str, port: u16, with: &Endpoint) -> bool {
 mod tests {
     use super::*;
 
-    fn broker(text: &str) -> Result<Listeners, String> {
+    fn broker_listeners(text: &str) -> Result<Listeners, String> {
         let settings = Settings::from_text(&format!("node.id=1\n{text}"), "test", &[]).unwrap();
         Listeners::of_broker(&settings, "machine").map_err(|it| it.to_string())
     }
 
     #[test]
-    fn a_broker_without_listeners_listens_on_9092_and_advertises_its_machine() {
-        let listeners = broker("").unwrap();
+    fn a_broker_without_listeners_binds_9092_and_advertises_its_host_name() {
+        let listeners = broker_listeners("").unwrap();
         let listener = &listeners.listeners[0];
         assert_eq!((listener.host.as_str(), listener.port), ("", 9092));
         assert_eq!(
@@ -445,8 +444,8 @@ mod tests {
     }
 
     #[test]
-    fn several_listeners_have_names_of_their_own() {
-        let listeners = broker(
+    fn multiple_listeners_with_custom_names_are_parsed() {
+        let listeners = broker_listeners(
             "listeners=INTERNAL://127.0.0.1:19092,External://[::]:9092,CONTROLLER://:9093\n\
              advertised.listeners=INTERNAL://a:1,EXTERNAL://b:2\n\
              listener.security.protocol.map=INTERNAL:PLAINTEXT,EXTERNAL:PLAINTEXT,\
@@ -456,14 +455,14 @@ mod tests {
         .unwrap();
         assert_eq!(listeners.listeners.len(), 2);
         assert_eq!(listeners.inter_broker, "INTERNAL");
-        let external = listeners.named("external").unwrap();
+        let external = listeners.find_by_name("external").unwrap();
         assert_eq!(external.bind_address(), "[::]:9092");
         assert_eq!((external.advertised_host.as_str(), external.advertised_port), ("b", 2));
-        assert!(listeners.named("INTERNAL").unwrap().is_loopback());
+        assert!(listeners.find_by_name("INTERNAL").unwrap().is_loopback());
     }
 
     #[test]
-    fn a_controller_has_the_listeners_of_controllers() {
+    fn a_controller_uses_only_controller_listeners() {
         let text = "node.id=1\nlisteners=CONTROLLER://0.0.0.0:9093";
         let settings = Settings::from_text(text, "test", &[]).unwrap();
         let listeners = Listeners::of_controller(&settings, "machine").unwrap();
@@ -472,7 +471,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused_with_its_reason() {
+    fn invalid_listeners_are_rejected_with_a_reason() {
         let map = "listener.security.protocol.map=A:PLAINTEXT,B:PLAINTEXT\n";
         for (text, expected) in [
             ("listeners=9092", "'9092' is not in the form NAME://host:port"),
@@ -491,11 +490,11 @@ mod tests {
             ("listener.security.protocol.map=A:TLS", "unknown security protocol 'TLS'"),
             ("inter.broker.listener.name=X", "listener X is not defined; choose one of PLAINTEXT"),
         ] {
-            let error = broker(text).unwrap_err();
+            let error = broker_listeners(text).unwrap_err();
             assert!(error.contains(expected), "{text}: {error}");
         }
         assert!(
-            broker(&format!(
+            broker_listeners(&format!(
                 "{map}listeners=A://1.2.3.4:1,B://[::1]:1\ninter.broker.listener.name=A"
             ))
             .is_ok()

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::error::{ConfigError, ConfigErrors, Origin};
-use crate::listener_keys::{self, ListenerValue, known_key, listener_key};
+use crate::listener_keys::{self, ListenerValue, known_key, parse_listener_key};
 use crate::providers::{self, Providers, is_provider_key};
-use crate::{Key, Settings, Source, Usage, Variable, nearest, server_key, server_keys};
+use crate::{Key, Settings, Source, Support, VariableKind, nearest, server_key, server_keys};
 use crate::{properties, setting};
 
 /// The environment variable that holds a comma-separated list of other variables whose values are
@@ -21,7 +21,7 @@ pub(crate) struct Loader {
     pub(crate) errors: Vec<ConfigError>,
     /// Keys that were misspelled or set to an invalid value. Checks that depend on them are
     /// skipped.
-    broken: BTreeSet<&'static str>,
+    invalid_keys: BTreeSet<&'static str>,
     pub(crate) unknown_listener_keys: Vec<(String, Origin)>,
     provider_settings: BTreeMap<String, String>,
     providers: Providers,
@@ -81,9 +81,9 @@ impl Loader {
             loader.fail(at(error.line), error.reason, error.suggestion);
         }
         for property in properties {
-            if let Some(key) = swallowed_key(&property) {
+            if let Some(key) = key_on_continuation_line(&property) {
                 let reason = format!("a backslash makes the line of '{key}' part of this value");
-                loader.broken.extend(known_key(&property.key).map(|it| it.name));
+                loader.invalid_keys.extend(known_key(&property.key).map(|it| it.name));
                 loader.fail(at(property.line), reason, "remove the backslash before that line");
                 continue;
             }
@@ -98,23 +98,23 @@ impl Loader {
         }
         loader.put_environment(environment);
         for text in overrides {
-            let origin = Origin::Override(without_secret(text));
+            let origin = Origin::Override(redact_override(text));
             match text.split_once('=') {
                 Some((key, value)) => loader.put(key.trim(), value, Source::Override, origin),
                 None => loader.fail(origin, "missing '='", "use --override key=value"),
             }
         }
-        loader.check_together();
+        loader.check_cross_key_constraints();
         loader
     }
 
     pub(crate) fn finish(self) -> Result<Settings, ConfigErrors> {
-        ConfigErrors::or(self.errors, self.settings)
+        ConfigErrors::value_or_errors(self.errors, self.settings)
     }
 
     /// Whether all of these keys loaded without errors. Checks use it to avoid follow-up errors.
-    pub(crate) fn sound(&self, keys: &[&str]) -> bool {
-        keys.iter().all(|key| !self.broken.contains(key))
+    pub(crate) fn are_valid(&self, keys: &[&str]) -> bool {
+        keys.iter().all(|key| !self.invalid_keys.contains(key))
     }
 
     pub(crate) fn fail(
@@ -147,12 +147,14 @@ impl Loader {
                 literal = value;
                 continue;
             }
-            match Variable::named(&variable) {
-                Variable::Key(key) => {
+            match VariableKind::classify(&variable) {
+                VariableKind::Key(key) => {
                     found.push((!variable.starts_with("KAFKA_CFG_"), variable, key, value))
                 }
-                Variable::Misspelled(warning) => self.warn(&Origin::Environment(variable), warning),
-                Variable::OfImage | Variable::Unrelated => {}
+                VariableKind::Misspelled(warning) => {
+                    self.warn(&Origin::Environment(variable), warning)
+                }
+                VariableKind::OfImage | VariableKind::Unrelated => {}
             }
         }
         found.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
@@ -174,7 +176,7 @@ impl Loader {
         let value = match properties::parse_value(text) {
             Ok(value) => value,
             Err(reason) => {
-                self.broken.extend(known_key(key).map(|it| it.name));
+                self.invalid_keys.extend(known_key(key).map(|it| it.name));
                 return self.fail(origin, reason, advice);
             }
         };
@@ -209,17 +211,17 @@ impl Loader {
         let value = match self.providers.resolve(name, value) {
             Ok(value) => value,
             Err(error) => {
-                self.broken.extend(known_key(name).map(|it| it.name));
+                self.invalid_keys.extend(known_key(name).map(|it| it.name));
                 return self.fail(origin, error.reason, error.suggestion);
             }
         };
         let value = value.trim();
-        let prefixed = listener_key(name);
+        let prefixed = parse_listener_key(name);
         let Some(key) = known_key(name) else {
             return self.put_unknown(name, value, origin);
         };
         if let Err(reason) = key.validate(value) {
-            self.broken.insert(key.name);
+            self.invalid_keys.insert(key.name);
             // Report the config provider reference, not its resolved value, which may be a secret.
             if written != value {
                 let reason =
@@ -229,14 +231,14 @@ impl Loader {
             return self.fail(origin, reason, key.suggestion(value));
         }
         match key.usage {
-            Usage::Used => {}
-            Usage::Refused if Some(value) == key.default || value.is_empty() => {}
-            Usage::Refused => {
+            Support::Used => {}
+            Support::Refused if Some(value) == key.default || value.is_empty() => {}
+            Support::Refused => {
                 let reason = format!("'{name}' enables a feature that Janus does not support");
                 return self.fail(origin, reason, "remove the setting to run without this feature");
             }
-            Usage::Unused => self.warn(&origin, format!("'{name}' has no effect in Janus")),
-            Usage::Retired => self.warn(&origin, format!("'{name}' has no effect: {}", key.doc)),
+            Support::Unused => self.warn(&origin, format!("'{name}' has no effect in Janus")),
+            Support::Retired => self.warn(&origin, format!("'{name}' has no effect: {}", key.doc)),
         }
         let before = if let Some((scope, _)) = prefixed {
             let values = Arc::make_mut(&mut self.settings.listener_values);
@@ -282,7 +284,7 @@ impl Loader {
         let reason = format!("unknown key '{shown}'");
         match nearest(name, server_keys()) {
             Some(near) => {
-                self.broken.insert(near);
+                self.invalid_keys.insert(near);
                 self.fail(origin, reason, format!("did you mean '{near}'?"));
             }
             None => {
@@ -297,30 +299,33 @@ impl Loader {
         self.settings.warnings.push(format!("{origin}: {warning}"));
     }
 
-    /// Validates the constraints between keys that apply to both brokers and controllers.
-    fn check_together(&mut self) {
+    /// Validates the constraints that apply to both brokers and controllers.
+    fn check_cross_key_constraints(&mut self) {
         self.check_node_id();
         let no_more_than = [
-            (setting!("replica.fetch.wait.max.ms").long(), setting!("replica.lag.time.max.ms")),
             (
-                setting!("group.min.session.timeout.ms").long(),
-                setting!("group.max.session.timeout.ms").long(),
+                setting!("replica.fetch.wait.max.ms").widen_to_i64(),
+                setting!("replica.lag.time.max.ms"),
             ),
             (
-                setting!("group.consumer.min.session.timeout.ms").long(),
-                setting!("group.consumer.session.timeout.ms").long(),
+                setting!("group.min.session.timeout.ms").widen_to_i64(),
+                setting!("group.max.session.timeout.ms").widen_to_i64(),
             ),
             (
-                setting!("group.consumer.session.timeout.ms").long(),
-                setting!("group.consumer.max.session.timeout.ms").long(),
+                setting!("group.consumer.min.session.timeout.ms").widen_to_i64(),
+                setting!("group.consumer.session.timeout.ms").widen_to_i64(),
             ),
             (
-                setting!("group.consumer.min.heartbeat.interval.ms").long(),
-                setting!("group.consumer.heartbeat.interval.ms").long(),
+                setting!("group.consumer.session.timeout.ms").widen_to_i64(),
+                setting!("group.consumer.max.session.timeout.ms").widen_to_i64(),
             ),
             (
-                setting!("group.consumer.heartbeat.interval.ms").long(),
-                setting!("group.consumer.max.heartbeat.interval.ms").long(),
+                setting!("group.consumer.min.heartbeat.interval.ms").widen_to_i64(),
+                setting!("group.consumer.heartbeat.interval.ms").widen_to_i64(),
+            ),
+            (
+                setting!("group.consumer.heartbeat.interval.ms").widen_to_i64(),
+                setting!("group.consumer.max.heartbeat.interval.ms").widen_to_i64(),
             ),
             (
                 setting!("log.cleaner.min.compaction.lag.ms").allow_static(),
@@ -333,14 +338,14 @@ impl Loader {
         ];
         for (low, high) in no_more_than {
             let (small, large) = (self.settings.get(low), self.settings.get(high));
-            if small > large && self.sound(&[low.name(), high.name()]) {
+            if small > large && self.are_valid(&[low.name(), high.name()]) {
                 let at = if self.settings.is_set(low) { low } else { high };
                 let reason = format!("{low} ({small}) must not exceed {high} ({large})");
                 self.fail_at(at, reason, format!("decrease {low} or increase {high}"));
             }
         }
-        self.check_session();
-        self.check_replicas();
+        self.check_session_timeout();
+        self.check_min_isr();
         self.check_directories();
         if let Some(warning) = self.settings.connect_string().and_then(|it| it.warning()) {
             let origin = self.settings.origin("zookeeper.connect");
@@ -350,7 +355,7 @@ impl Loader {
 
     fn check_node_id(&mut self) {
         let keys = ["node.id", "broker.id"];
-        if !self.sound(&keys) {
+        if !self.are_valid(&keys) {
             return;
         }
         let fixed = &mut self.settings.fixed;
@@ -378,11 +383,11 @@ impl Loader {
 
     /// Requires the session timeout to exceed the heartbeat interval, or all brokers would be
     /// fenced.
-    fn check_session(&mut self) {
+    fn check_session_timeout(&mut self) {
         let (interval, timeout) =
             (setting!("broker.heartbeat.interval.ms"), setting!("broker.session.timeout.ms"));
         let (beat, session) = (self.settings.get(interval), self.settings.get(timeout));
-        if (beat < 1 || session <= beat) && self.sound(&[interval.name(), timeout.name()]) {
+        if (beat < 1 || session <= beat) && self.are_valid(&[interval.name(), timeout.name()]) {
             let at = if self.settings.is_set(timeout) { timeout } else { interval };
             let reason = format!(
                 "{timeout} ({session}) must be greater than {interval} ({beat}), which must be \
@@ -396,7 +401,7 @@ impl Loader {
 
     /// Rejects `min.insync.replicas` above `default.replication.factor` if both are set, because
     /// topics created with these defaults would fail every `acks=all` write.
-    fn check_replicas(&mut self) {
+    fn check_min_isr(&mut self) {
         let (minimum, factor) = (
             setting!("min.insync.replicas").allow_static(),
             setting!("default.replication.factor"),
@@ -483,7 +488,7 @@ fn read_text(path: &Path, file: &Arc<str>) -> Result<String, ConfigError> {
 /// Detects an accidental trailing backslash: returns a known key that appears on a continuation
 /// line of this property. Sensitive properties are not checked, because JAAS options can look like
 /// keys.
-fn swallowed_key(property: &properties::Property) -> Option<&str> {
+fn key_on_continuation_line(property: &properties::Property) -> Option<&str> {
     if known_key(&property.key).is_some_and(Key::is_sensitive) {
         return None;
     }
@@ -492,7 +497,7 @@ fn swallowed_key(property: &properties::Property) -> Option<&str> {
 
 /// Formats an `--override` argument for messages. The value is shown only if the key is known and
 /// not sensitive. A misspelled key is treated like the closest known key.
-fn without_secret(text: &str) -> String {
+fn redact_override(text: &str) -> String {
     let Some((name, _)) = text.trim_start().split_once(['=', ':', ' ']) else { return text.into() };
     let key = known_key(name).or_else(|| server_key(nearest(name, server_keys())?));
     if key.is_some_and(|key| !key.is_sensitive()) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::topic::{Synonym, synonyms};
-use crate::{Key, Role, Scope, Settings, Source, Usage, server_keys, setting, topic_keys};
+use crate::{Key, Role, Scope, Settings, Source, Support, server_keys, setting, topic_keys};
 
 /// Keys that are dynamic in Kafka, but that Janus reads only at startup.
 const STATIC_IN_JANUS: [&str; 1] = ["group.consumer.assignment.interval.ms"];
@@ -22,13 +22,13 @@ impl Settings {
     /// Warns about static settings that dynamic configs override, and dynamic configs without
     /// effect.
     pub fn dynamic_warnings(&self) -> BTreeSet<String> {
-        let mut warnings: BTreeSet<String> = self.overridden(true).into_iter().collect();
+        let mut warnings: BTreeSet<String> = self.override_warnings(true).into_iter().collect();
         for key in server_keys().filter(|it| is_dynamic(self.source(*it))) {
             let name = key.name;
-            if key.usage == Usage::Unused {
+            if key.usage == Support::Unused {
                 warnings.insert(format!("dynamic configuration: '{name}' has no effect in Janus"));
             } else if STATIC_IN_JANUS.contains(&name) {
-                let fixed = self.layers(key).into_iter().find(|it| !is_dynamic(it.1));
+                let fixed = self.values_by_precedence(key).into_iter().find(|it| !is_dynamic(it.1));
                 warnings.insert(format!(
                     "dynamic configuration: '{name}' has no effect, and {} is in force; set it in the \
                      broker's file",
@@ -41,8 +41,8 @@ impl Settings {
 
     /// Warns about keys that another key in the same file overrides, as `log.retention.ms`
     /// overrides `log.retention.hours`.
-    pub(crate) fn shadowed(&self) -> Vec<String> {
-        let mut warnings = self.overridden(false);
+    pub(crate) fn shadowed_key_warnings(&self) -> Vec<String> {
+        let mut warnings = self.override_warnings(false);
         if self.is_set(setting!("log.dir")) && self.is_set(setting!("log.dirs")) {
             let (origin, dirs) =
                 (self.origin("log.dir"), self.text(setting!("log.dirs")).unwrap_or_default());
@@ -53,7 +53,7 @@ impl Settings {
 
     /// Warns about controller keys set on a broker, and vice versa. Environment variables are
     /// exempt, because both servers in a container share them.
-    pub(crate) fn misplaced(&self, role: Role) -> Vec<String> {
+    pub(crate) fn wrong_role_warnings(&self, role: Role) -> Vec<String> {
         let (scope, readers) = match role {
             Role::Broker => (Scope::Controller, "controllers"),
             Role::Controller => (Scope::Broker, "brokers"),
@@ -61,7 +61,7 @@ impl Settings {
         let is_own =
             |key: &'static Key| matches!(self.source(key), Source::File { .. } | Source::Override);
         let keys =
-            server_keys().filter(|it| it.scope == scope && it.usage == Usage::Used && is_own(it));
+            server_keys().filter(|it| it.scope == scope && it.usage == Support::Used && is_own(it));
         let keys = keys.filter(|it| !READ_BY_BOTH.contains(&it.name));
         keys.map(|key| {
             let default = key.default.map(|it| format!(", or {it} if they do not set it"));
@@ -77,14 +77,14 @@ impl Settings {
 
     /// Warns about static settings that are overridden: by a dynamic config if `by_dynamic`, and
     /// otherwise by another static setting.
-    fn overridden(&self, by_dynamic: bool) -> Vec<String> {
+    fn override_warnings(&self, by_dynamic: bool) -> Vec<String> {
         let own_layers = |key: &'static Key| -> Vec<Synonym> {
-            let layers = self.layers(key).into_iter();
+            let layers = self.values_by_precedence(key).into_iter();
             layers
                 .map(|(value, source)| Synonym { name: key.name, value: value.into(), source })
                 .collect()
         };
-        let keys = server_keys().filter(|it| it.usage == Usage::Used && !it.is_sensitive());
+        let keys = server_keys().filter(|it| it.usage == Support::Used && !it.is_sensitive());
         let keys = keys.filter(|it| !STATIC_IN_JANUS.contains(&it.name));
         let rankings = topic_keys().map(|it| synonyms(self, it)).chain(keys.map(own_layers));
         let (mut warnings, mut reported) = (Vec::new(), BTreeSet::new());
@@ -98,14 +98,14 @@ impl Settings {
             });
             for loser in losers.filter(|it| reported.insert(it.name)) {
                 let (origin, name, value) = (self.origin(loser.name), loser.name, &loser.value);
-                let in_force = self.describe_winner(winner);
+                let in_force = self.describe_effective_value(winner);
                 warnings.push(format!("{origin}: {name}={value} has no effect: {in_force}"));
             }
         }
         warnings
     }
 
-    fn describe_winner(&self, Synonym { name, value, source }: &Synonym) -> String {
+    fn describe_effective_value(&self, Synonym { name, value, source }: &Synonym) -> String {
         let entity = match source {
             Source::DynamicDefault => "default".to_owned(),
             Source::DynamicBroker => self.node_id().to_string(),
@@ -135,14 +135,14 @@ mod tests {
     #[test]
     fn a_coarser_unit_is_shadowed() {
         assert_eq!(
-            settings("log.retention.hours=720\nlog.retention.ms=5").shadowed(),
+            settings("log.retention.hours=720\nlog.retention.ms=5").shadowed_key_warnings(),
             ["file:2: log.retention.hours=720 has no effect: log.retention.ms=5 is in force"]
         );
-        assert_eq!(settings("log.retention.hours=720").shadowed(), [""; 0]);
+        assert_eq!(settings("log.retention.hours=720").shadowed_key_warnings(), [""; 0]);
     }
 
     #[test]
-    fn a_dynamic_value_is_named_with_the_command_that_changes_it() {
+    fn a_dynamic_override_warning_includes_the_command_to_change_it() {
         let warnings = |text: &str, key: &str| {
             let default = BTreeMap::from([(key.to_owned(), "1".to_owned())]);
             Vec::from_iter(
@@ -165,12 +165,15 @@ mod tests {
     fn a_key_of_the_other_role_is_reported() {
         let both = settings("auto.leader.rebalance.enable=false\nlog.retention.hours=9");
         assert_eq!(
-            both.misplaced(Role::Broker),
+            both.wrong_role_warnings(Role::Broker),
             [
                 "file:2: 'auto.leader.rebalance.enable' has no effect here: the value of the controllers is \
               in force, or true if they do not set it"
             ]
         );
-        assert!(both.misplaced(Role::Controller)[0].starts_with("file:3: 'log.retention.hours'"));
+        assert!(
+            both.wrong_role_warnings(Role::Controller)[0]
+                .starts_with("file:3: 'log.retention.hours'")
+        );
     }
 }

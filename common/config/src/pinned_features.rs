@@ -14,7 +14,7 @@ pub const FILE: &str = "bootstrap-features.properties";
 
 /// An error in reading or writing `bootstrap-features.properties`.
 #[derive(Debug, thiserror::Error)]
-pub enum PinError {
+pub enum PinnedFeaturesError {
     #[error("cannot access {}: {error}", path.display())]
     Io { path: PathBuf, error: io::Error },
     #[error("{}, line {line}: expected FEATURE=LEVEL; correct or delete the file", path.display())]
@@ -22,14 +22,14 @@ pub enum PinError {
 }
 
 /// Reads the upper bounds on a new cluster's feature levels. Empty if the file does not exist.
-pub fn read(directory: &Path) -> Result<BTreeMap<String, i16>, PinError> {
+pub fn read(directory: &Path) -> Result<BTreeMap<String, i16>, PinnedFeaturesError> {
     let path = directory.join(FILE);
     let text = match text::read(&path).map_err(io::Error::from) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeMap::new()),
-        Err(error) => return Err(PinError::Io { path, error }),
+        Err(error) => return Err(PinnedFeaturesError::Io { path, error }),
     };
-    let malformed = |line| PinError::Malformed { path: path.clone(), line };
+    let malformed = |line| PinnedFeaturesError::Malformed { path: path.clone(), line };
     let (properties, errors) = properties::parse(&text);
     if let Some(error) = errors.first() {
         return Err(malformed(error.line));
@@ -42,7 +42,7 @@ pub fn read(directory: &Path) -> Result<BTreeMap<String, i16>, PinError> {
 
 /// Writes the upper bounds on a new cluster's feature levels atomically and durably, if any are
 /// set.
-pub fn write(directory: &Path, levels: &BTreeMap<String, i16>) -> Result<(), PinError> {
+pub fn write(directory: &Path, levels: &BTreeMap<String, i16>) -> Result<(), PinnedFeaturesError> {
     if levels.is_empty() {
         return Ok(());
     }
@@ -50,5 +50,5 @@ pub fn write(directory: &Path, levels: &BTreeMap<String, i16>) -> Result<(), Pin
     let lines: Vec<String> =
         levels.iter().map(|(feature, level)| format!("{feature}={level}\n")).collect();
     atomic_file::write(&path, lines.concat().as_bytes())
-        .map_err(|error| PinError::Io { path, error })
+        .map_err(|error| PinnedFeaturesError::Io { path, error })
 }

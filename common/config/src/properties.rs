@@ -55,7 +55,7 @@ pub(crate) fn parse(text: &str) -> (Vec<Property>, Vec<SyntaxError>) {
         let mut wrong = |reason: String, suggestion| {
             errors.push(SyntaxError { line, reason, suggestion });
         };
-        match property(line, &whole) {
+        match parse_property(line, &whole) {
             // Reject a backslash at the very end of the file, although Java accepts it. It suggests
             // a truncated file or an unfinished edit.
             _ if !complete => wrong(
@@ -122,7 +122,7 @@ pub(crate) fn ends_with_escape(line: &str) -> bool {
     line.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1
 }
 
-fn property(line: usize, text: &str) -> Result<Property, String> {
+fn parse_property(line: usize, text: &str) -> Result<Property, String> {
     let is_blank = |it: &char| is_blank(*it);
     let mut characters = text.chars().peekable();
     let mut key = String::new();
@@ -133,7 +133,7 @@ fn property(line: usize, text: &str) -> Result<Property, String> {
     if characters.next_if(|it| matches!(it, '=' | ':')).is_some() {
         while characters.next_if(is_blank).is_some() {}
     }
-    let pitfall = pitfall(&characters.clone().collect::<String>());
+    let pitfall = syntax_warning(&characters.clone().collect::<String>());
     let mut value = String::new();
     while let Some(next) = characters.next() {
         unescape(next, &mut characters, &mut value)?;
@@ -142,7 +142,7 @@ fn property(line: usize, text: &str) -> Result<Property, String> {
 }
 
 /// Returns a warning if a raw value has shell or YAML syntax, such as quotes or a trailing comment.
-fn pitfall(value: &str) -> Option<&'static str> {
+fn syntax_warning(value: &str) -> Option<&'static str> {
     if value.contains(" #") || value.contains("\t#") || value.starts_with("# ") {
         return Some(COMMENT);
     }
@@ -170,12 +170,12 @@ fn unescape(
         Some('f') => into.push('\u{c}'),
         Some('u') => {
             let malformed = || "\\u must be followed by four hexadecimal digits".to_string();
-            let first = code_unit(characters).ok_or_else(malformed)?;
+            let first = parse_code_unit(characters).ok_or_else(malformed)?;
             let mut units = vec![first];
             // Combine a UTF-16 surrogate pair, which is written as two `\u` escapes.
             if (0xD800..0xDC00).contains(&first) {
                 let escaped = characters.next() == Some('\\') && characters.next() == Some('u');
-                let second = if escaped { code_unit(characters) } else { None };
+                let second = if escaped { parse_code_unit(characters) } else { None };
                 units.push(second.ok_or_else(malformed)?);
             }
             into.push_str(&String::from_utf16(&units).map_err(|_| malformed())?);
@@ -186,7 +186,7 @@ fn unescape(
     Ok(())
 }
 
-fn code_unit(characters: &mut Peekable<Chars<'_>>) -> Option<u16> {
+fn parse_code_unit(characters: &mut Peekable<Chars<'_>>) -> Option<u16> {
     let digits: String = characters.by_ref().take(4).collect();
     let hexadecimal = digits.len() == 4 && digits.bytes().all(|it| it.is_ascii_hexdigit());
     if hexadecimal { u16::from_str_radix(&digits, 16).ok() } else { None }
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn escapes_are_undone() {
+    fn escape_sequences_are_decoded() {
         assert_eq!(pair("a\\:b\\=c\\ d=e\\tf"), ("a:b=c d".into(), "e\tf".into()));
         assert_eq!(pair("a=\\u0041\\u00e9"), ("a".into(), "A\u{e9}".into()));
         assert_eq!(pair("a=\\ud83d\\ude00"), ("a".into(), "\u{1f600}".into()));
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn quotes_and_trailing_comments_are_pitfalls_unless_escaped() {
+    fn quotes_and_trailing_comments_get_a_warning_unless_escaped() {
         let pitfall = |text| parse(text).0[0].pitfall;
         for text in ["a=\"b\"", "a = 'b' ", "a=\"b\",\"c\"", "a=“b”"] {
             assert_eq!(pitfall(text), Some(QUOTES), "{text}");
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_an_error_with_its_line() {
+    fn a_syntax_error_reports_its_line() {
         for text in [
             "\na=\\u12",
             "\na=\\uzzzz",

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use crate::listener_keys::{ListenerValue, PREFIX, known_key};
 use crate::loader::Loader;
-use crate::settings::table;
-use crate::variable::{IMAGE_VARIABLES, name_of_variable};
+use crate::settings::expect_server_key;
+use crate::variable::{IMAGE_VARIABLES, variable_to_key};
 use crate::{
     ConfigError, Key, Listeners, METRICS_LISTENER, Origin, SecurityProtocol, Settings, Source,
-    Usage, nearest, server_key, server_keys, setting,
+    Support, nearest, server_key, server_keys, setting,
 };
 
 /// The prefixes of security keys. An environment variable that nearly matches such a key is treated
@@ -50,7 +50,8 @@ impl Settings {
         loader.unknown_listener_keys.extend(unknown.map(|name| (name.clone(), self.origin(name))));
         loader.check_listener_keys(listeners);
         for value in &self.dynamic_listener_values {
-            let is_static = |name: &str| value.is_for(name) && listeners.named(name).is_none();
+            let is_static =
+                |name: &str| value.is_for(name) && listeners.find_by_name(name).is_none();
             if is_static(METRICS_LISTENER) || is_static(&listeners.controller) {
                 let reason = format!("'{}' cannot be changed dynamically", value.name());
                 loader.fail(value.origin.clone(), reason, "set it in the configuration file");
@@ -121,7 +122,7 @@ impl Loader {
                 }
                 _ => continue,
             };
-            if !self.settings.is_set(table(key)) {
+            if !self.settings.is_set(expect_server_key(key)) {
                 self.put(key, value, Source::Environment, origin.clone());
             }
         }
@@ -157,7 +158,7 @@ impl Loader {
             names.flat_map(|name| MECHANISM_SUFFIXES.map(|it| format!("{name}{it}"))).collect();
         for value in self.settings.listener_values.clone().iter() {
             let problem = match scopes.iter().any(|scope| value.is_for(scope)) {
-                true => self.missing_protection(value, listeners),
+                true => self.ineffective_setting_reason(value, listeners),
                 false => Some((
                     "names an unknown listener or an unsupported mechanism",
                     "use a name from listener.security.protocol.map, or remove it",
@@ -175,7 +176,7 @@ impl Loader {
 
     /// Checks that a per-listener security setting takes effect on its listener. If it does not,
     /// returns the reason and a suggested fix.
-    fn missing_protection(
+    fn ineffective_setting_reason(
         &self,
         value: &ListenerValue,
         listeners: &Listeners,
@@ -249,11 +250,11 @@ impl Loader {
 /// The security key that an unknown environment variable probably misspells. `variable` excludes
 /// the `KAFKA_` prefix.
 fn misspelled_security_key(variable: &str) -> Option<&'static Key> {
-    let name = name_of_variable(variable.strip_prefix("CFG_").unwrap_or(variable));
+    let name = variable_to_key(variable.strip_prefix("CFG_").unwrap_or(variable));
     if server_key(&name).is_some() || name.starts_with(PREFIX) {
         return None;
     }
     let key = server_key(nearest(&name, server_keys())?)?;
     let is_security = SECURITY_KEY_PREFIXES.iter().any(|prefix| key.name.starts_with(prefix));
-    (is_security && key.usage == Usage::Used).then_some(key)
+    (is_security && key.usage == Support::Used).then_some(key)
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use regex::Regex;
 
 use crate::client_properties;
-use crate::key::elements;
+use crate::key::list_elements;
 
 /// The key that lists the providers, and the prefix of their settings.
 pub const KEY: &str = "config.providers";
@@ -41,7 +41,7 @@ struct AllowedPaths(Vec<PathBuf>);
 impl Providers {
     /// Creates the providers that `properties` declares.
     pub fn new(properties: &Properties, environment: &Properties) -> Result<Self, Error> {
-        let names = elements(properties.get(KEY).map_or("", String::as_str));
+        let names = list_elements(properties.get(KEY).map_or("", String::as_str));
         let providers =
             names.map(|name| Ok((name.to_owned(), Provider::new(name, properties, environment)?)));
         providers.collect::<Result<_, _>>().map(Self)
@@ -105,7 +105,7 @@ impl Provider {
             suggestion,
         };
         let allowed_paths = || {
-            let paths = get("param.allowed.paths").into_iter().flat_map(|it| elements(it));
+            let paths = get("param.allowed.paths").into_iter().flat_map(|it| list_elements(it));
             paths.map(std::fs::canonicalize).collect::<Result<_, _>>().map(AllowedPaths).map_err(
                 |cause| error(&format!("param.allowed.paths: {cause}"), "list paths that exist"),
             )
@@ -157,7 +157,7 @@ impl Provider {
             (Self::Environment(_), false) => Err("this provider takes no path".into()),
             (_, true) => Err("this provider needs PATH:KEY".into()),
             (Self::File(allowed), _) => {
-                let values = client_properties::read(&allowed.file(path)?);
+                let values = client_properties::read(&allowed.resolve_file(path)?);
                 values
                     .map_err(|error| error.to_string())?
                     .remove(name)
@@ -167,7 +167,7 @@ impl Provider {
                 Err("the key is not a file name".into())
             }
             (Self::Directory(allowed), _) => {
-                text::read_at_most(allowed.file(&path.join(name))?, VALUE_BYTES_MAX as u64)
+                text::read_at_most(allowed.resolve_file(&path.join(name))?, VALUE_BYTES_MAX as u64)
                     .map_err(|it| it.error.to_string())
             }
         }
@@ -176,7 +176,7 @@ impl Provider {
 
 impl AllowedPaths {
     /// Resolves links, and checks that the path is an allowed, regular file.
-    fn file(&self, path: &Path) -> Result<PathBuf, String> {
+    fn resolve_file(&self, path: &Path) -> Result<PathBuf, String> {
         let path = path.canonicalize().map_err(|error| error.to_string())?;
         if !self.0.is_empty() && !self.0.iter().any(|allowed| path.starts_with(allowed)) {
             return Err("the file is outside of allowed.paths".into());

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::loader::Loader;
-use crate::settings::table;
+use crate::settings::expect_server_key;
 use crate::{ConfigErrors, Listeners, Settings, Source, host_name, setting};
 
 /// Which binary reads the configuration.
@@ -15,12 +15,12 @@ pub enum Role {
 
 /// The validated startup configuration of a broker or a controller.
 #[derive(Clone, Debug)]
-pub struct Server {
+pub struct ServerConfig {
     pub settings: Settings,
     pub listeners: Listeners,
 }
 
-impl Server {
+impl ServerConfig {
     /// Loads the settings as [`Settings::load`] does, and validates them for this role. Returns all
     /// errors together.
     pub fn load(
@@ -44,11 +44,11 @@ impl Server {
             loader.check_listener_keys(listeners);
         }
         let mut settings = loader.finish()?;
-        let mut ineffective = settings.shadowed();
+        let mut ineffective = settings.shadowed_key_warnings();
         // Warn about controller keys set on a broker, and vice versa. Skip this if `process.roles`
         // lists both roles, because that case has its own warning.
         if settings.get(setting!("process.roles")).len() < 2 {
-            ineffective.extend(settings.misplaced(role));
+            ineffective.extend(settings.wrong_role_warnings(role));
         }
         settings.warnings.extend(ineffective);
         let listeners = listeners.expect("what is wrong with them is an error");
@@ -65,7 +65,7 @@ impl Loader {
             Role::Controller => ("controller", "broker"),
         };
         let roles = self.settings.get(setting!("process.roles"));
-        if roles.is_empty() || !self.sound(&[key]) {
+        if roles.is_empty() || !self.are_valid(&[key]) {
             return;
         }
         if !roles.contains(&mine) {
@@ -84,13 +84,13 @@ impl Loader {
     fn check_broker(&mut self) {
         let (bootstrap, voters) =
             ("controller.quorum.bootstrap.servers", "controller.quorum.voters");
-        if !self.names_nobody(&[bootstrap, voters]) {
+        if !self.are_all_empty(&[bootstrap, voters]) {
             return;
         }
         let suggestion = format!(
             "set {bootstrap}=HOST:PORT,... to the addresses of the janus-controller processes"
         );
-        if self.names_nobody(&["zookeeper.connect"]) {
+        if self.are_all_empty(&["zookeeper.connect"]) {
             let reason = format!("{bootstrap} is not set, so the broker cannot find a controller");
             return self.fail_at(bootstrap, reason, suggestion);
         }
@@ -102,7 +102,7 @@ impl Loader {
         let (bootstrap, voters) =
             ("controller.quorum.bootstrap.servers", "controller.quorum.voters");
         let zookeeper = "zookeeper.connect";
-        if self.names_nobody(&[bootstrap, voters, zookeeper]) {
+        if self.are_all_empty(&[bootstrap, voters, zookeeper]) {
             let reason = format!(
                 "neither {voters} nor {zookeeper} is set, so the coordination mode is undefined"
             );
@@ -115,9 +115,10 @@ impl Loader {
         // Treat `zookeeper.connect` and `controller.quorum.voters` as conflicting only if the file
         // sets both. If an override or environment variable sets one, it may be meant to replace
         // the other.
-        let in_file = |key| matches!(self.settings.source(table(key)), Source::File { .. });
+        let in_file =
+            |key| matches!(self.settings.source(expect_server_key(key)), Source::File { .. });
         let both = in_file(zookeeper) && in_file(voters);
-        if both && [zookeeper, voters].iter().all(|key| !self.names_nobody(&[key])) {
+        if both && [zookeeper, voters].iter().all(|key| !self.are_all_empty(&[key])) {
             let reason =
                 format!("{zookeeper} and {voters} are both set, but they select different modes");
             let suggestion =
@@ -139,13 +140,13 @@ impl Loader {
     }
 
     /// Whether all of these keys are empty. False if an error was already reported for one of them.
-    fn names_nobody(&self, keys: &[&str]) -> bool {
-        self.sound(keys)
+    fn are_all_empty(&self, keys: &[&str]) -> bool {
+        self.are_valid(keys)
             && keys.iter().all(|key| self.settings.text_by_name(key).is_none_or(str::is_empty))
     }
 
     fn listeners(&mut self, role: Role) -> Option<Listeners> {
-        let sound = self.sound(&[
+        let sound = self.are_valid(&[
             "listeners",
             "advertised.listeners",
             "listener.security.protocol.map",
@@ -183,13 +184,13 @@ impl Loader {
             }
             return;
         }
-        let Some(listeners) = listeners.filter(|_| self.sound(&[key.name(), "janus.insecure"]))
+        let Some(listeners) = listeners.filter(|_| self.are_valid(&[key.name(), "janus.insecure"]))
         else {
             return;
         };
         // On a broker, check only the inter-broker listener: remote clients need no cluster secret.
         let guarded = match role {
-            Role::Broker => listeners.named(&listeners.inter_broker),
+            Role::Broker => listeners.find_by_name(&listeners.inter_broker),
             Role::Controller => listeners.listeners.first(),
         };
         let Some(open) = guarded.filter(|it| !it.is_loopback()) else { return };

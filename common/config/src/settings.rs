@@ -7,11 +7,11 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use crate::address::{ConnectString, VoterAddress};
-use crate::listener_keys::{ListenerValue, is_per_listener, listener_key};
+use crate::listener_keys::{ListenerValue, is_per_listener, parse_listener_key};
 use crate::loader::Loader;
 use crate::typed::{List, Value};
 use crate::{
-    ConfigError, ConfigErrors, Key, Origin, Setting, Source, Update, server_key, server_keys,
+    ConfigError, ConfigErrors, Key, Origin, Setting, Source, UpdateMode, server_key, server_keys,
     setting,
 };
 
@@ -91,7 +91,7 @@ impl Settings {
         default: &BTreeMap<String, String>,
         broker: &BTreeMap<String, String>,
     ) -> DynamicSettings {
-        let known = |values: &BTreeMap<String, String>, allowed: &[Update]| {
+        let known = |values: &BTreeMap<String, String>, allowed: &[UpdateMode]| {
             let known = values.iter().filter_map(|(name, value)| {
                 let key = server_key(name)?;
                 let applies = allowed.contains(&key.update) && key.validate(value).is_ok();
@@ -102,9 +102,10 @@ impl Settings {
         let layers = [(default, Source::DynamicDefault), (broker, Source::DynamicBroker)];
         let prefixed = layers.into_iter().flat_map(|(values, source)| {
             values.iter().filter_map(move |(name, value)| {
-                let (scope, key) = listener_key(name)?;
-                let for_broker = key.update == Update::PerBroker && source == Source::DynamicBroker;
-                let applies = (for_broker || key.update == Update::ClusterWide)
+                let (scope, key) = parse_listener_key(name)?;
+                let for_broker =
+                    key.update == UpdateMode::PerBroker && source == Source::DynamicBroker;
+                let applies = (for_broker || key.update == UpdateMode::ClusterWide)
                     && !key.is_sensitive()
                     && key.validate(value).is_ok();
                 let origin = Origin::File(self.file.clone());
@@ -119,8 +120,8 @@ impl Settings {
         });
         DynamicSettings(Self {
             dynamic_listener_values: prefixed.collect(),
-            dynamic_default: known(default, &[Update::ClusterWide]),
-            dynamic_broker: known(broker, &[Update::ClusterWide, Update::PerBroker]),
+            dynamic_default: known(default, &[UpdateMode::ClusterWide]),
+            dynamic_broker: known(broker, &[UpdateMode::ClusterWide, UpdateMode::PerBroker]),
             ..self.clone()
         })
     }
@@ -156,7 +157,7 @@ impl Settings {
 
     /// The full name of the setting that supplies `key` for a listener, and where it was set. Used
     /// in error messages.
-    pub fn listener_place(
+    pub fn listener_key_origin(
         &self,
         listener: &str,
         mechanism: Option<&str>,
@@ -170,7 +171,7 @@ impl Settings {
     pub fn listener_overrides(&self) -> BTreeMap<String, (&'static Key, Option<&str>, Source)> {
         let all = self.listener_values.iter().chain(&self.dynamic_listener_values);
         all.map(|it| {
-            (it.name(), (it.key, (!it.key.hides(&it.value)).then_some(&*it.value), it.source))
+            (it.name(), (it.key, (!it.key.hides_value(&it.value)).then_some(&*it.value), it.source))
         })
         .collect()
     }
@@ -202,14 +203,14 @@ impl Settings {
 
     /// Like [`Self::text`], for a name that is computed at run time. Panics if there is no such key.
     pub fn text_by_name(&self, name: &str) -> Option<&str> {
-        self.text(table(name))
+        self.text(expect_server_key(name))
     }
 
     /// Parses `janus.peer.address.map`, which maps a node ID to the address to use when connecting
     /// to that node.
     pub fn peer_addresses(&self) -> BTreeMap<i32, String> {
         let id = |text: &str| text.parse().expect("validated when it was loaded");
-        let pairs = self.pairs(setting!("janus.peer.address.map"));
+        let pairs = self.key_value_pairs(setting!("janus.peer.address.map"));
         pairs.map(|(node, address)| (id(node), address.to_owned())).collect()
     }
 
@@ -229,12 +230,12 @@ impl Settings {
     /// Parses `janus.zookeeper.address.map`, which maps a ZooKeeper server's `HOST:PORT` in the
     /// connection string to the address to use when connecting to it.
     pub fn zookeeper_addresses(&self) -> BTreeMap<String, String> {
-        let pairs = self.pairs(setting!("janus.zookeeper.address.map"));
+        let pairs = self.key_value_pairs(setting!("janus.zookeeper.address.map"));
         pairs.map(|(server, address)| (server.to_owned(), address.to_owned())).collect()
     }
 
     /// Splits a list setting whose elements are `key=value` into trimmed pairs.
-    fn pairs(&self, key: Setting<List>) -> impl Iterator<Item = (&str, &str)> {
+    fn key_value_pairs(&self, key: Setting<List>) -> impl Iterator<Item = (&str, &str)> {
         let pairs = self.get(key).into_iter().filter_map(|it| it.split_once('='));
         pairs.map(|(left, right)| (left.trim(), right.trim()))
     }
@@ -273,7 +274,7 @@ impl Settings {
     }
 
     /// The explicitly set keys and values for logging, sorted by name and with secrets masked.
-    pub fn effective(&self) -> impl Iterator<Item = (&'static str, &str, Source)> {
+    pub fn loggable_entries(&self) -> impl Iterator<Item = (&'static str, &str, Source)> {
         server_keys().filter(|key| self.is_set(*key)).filter_map(|key| {
             let (value, source) = self.find(key)?;
             Some((key.name, if key.is_sensitive() { "[hidden]" } else { value }, source))
@@ -281,7 +282,7 @@ impl Settings {
     }
 
     /// The value of `key` in each source that has one, highest precedence first.
-    pub(crate) fn layers(&self, key: &'static Key) -> Vec<(&str, Source)> {
+    pub(crate) fn values_by_precedence(&self, key: &'static Key) -> Vec<(&str, Source)> {
         let broker =
             self.dynamic_broker.get(key.name).map(|it| (it.as_str(), Source::DynamicBroker));
         let default =
@@ -293,7 +294,7 @@ impl Settings {
     }
 
     fn find(&self, key: &'static Key) -> Option<(&str, Source)> {
-        self.layers(key).first().copied()
+        self.values_by_precedence(key).first().copied()
     }
 }
 
@@ -323,7 +324,7 @@ impl Deref for DynamicSettings {
 impl fmt::Debug for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map()
-            .entries(self.effective().map(|(key, value, source)| (key, (value, source))))
+            .entries(self.loggable_entries().map(|(key, value, source)| (key, (value, source))))
             .finish()
     }
 }
@@ -335,6 +336,6 @@ fn normalize_path(path: &str) -> PathBuf {
     if normalized.as_os_str().is_empty() && !path.is_empty() { ".".into() } else { normalized }
 }
 
-pub(crate) fn table(name: &str) -> &'static Key {
+pub(crate) fn expect_server_key(name: &str) -> &'static Key {
     server_key(name).unwrap_or_else(|| panic!("key '{name}' is not in the table of keys"))
 }

@@ -1,37 +1,41 @@
 //! Suggests fixes for invalid config values.
 
-use crate::key::elements;
-use crate::{Check, Key, Type};
+use crate::key::list_elements;
+use crate::{Constraint, Key, Type};
 
 impl Key {
     /// Suggests a fix for a value that [`Key::validate`] rejects.
     pub fn suggestion(&self, value: &str) -> String {
         let value = value.trim();
         let meant = match self.kind {
-            Type::Boolean => truth(value).map(str::to_owned),
-            Type::Int | Type::Short | Type::Long => self.number(value),
-            _ => self.word(value),
+            Type::Boolean => suggest_boolean(value).map(str::to_owned),
+            Type::Int | Type::Short | Type::Long => self.suggest_number(value),
+            _ => self.suggest_allowed_value(value),
         };
         if let Some(meant) = meant.filter(|it| self.validate(it).is_ok()) {
             return format!("use {}={meant}", self.name);
         }
         let what = match (self.check, self.kind) {
-            (Check::Any | Check::NotEmpty, Type::Boolean) => "use true or false".into(),
-            (Check::Any, Type::Double) => "use a number, such as 0.5".into(),
-            (Check::Any, _) => "use an integer without a unit".into(),
-            (Check::OneOf(_) | Check::OneOfIgnoringCase(_), _) => {
+            (Constraint::Any | Constraint::NotEmpty, Type::Boolean) => "use true or false".into(),
+            (Constraint::Any, Type::Double) => "use a number, such as 0.5".into(),
+            (Constraint::Any, _) => "use an integer without a unit".into(),
+            (Constraint::OneOf(_) | Constraint::OneOfIgnoringCase(_), _) => {
                 format!("valid values: {}", self.check)
             }
-            (Check::Each("", _) | Check::AddressMap | Check::Connect, _) if value.is_empty() => {
+            (Constraint::Each("", _) | Constraint::AddressMap | Constraint::Connect, _)
+                if value.is_empty() =>
+            {
                 "specify at least one address, such as localhost:9093".into()
             }
-            (Check::Each("", _), _) => "use a value such as localhost:9093".into(),
-            (Check::Each(separator, _), _) => {
+            (Constraint::Each("", _), _) => "use a value such as localhost:9093".into(),
+            (Constraint::Each(separator, _), _) => {
                 format!("use a value such as 101{separator}localhost:9093")
             }
-            (Check::AddressMap, _) => "use a value such as zk1:2181=localhost:12181".into(),
-            (Check::Connect, _) => "use a value such as zk1:2181,zk2:2181,zk3:2181/janus".into(),
-            (Check::NotEmpty | Check::ThrottledReplicas, _) => "specify a value".into(),
+            (Constraint::AddressMap, _) => "use a value such as zk1:2181=localhost:12181".into(),
+            (Constraint::Connect, _) => {
+                "use a value such as zk1:2181,zk2:2181,zk3:2181/janus".into()
+            }
+            (Constraint::NotEmpty | Constraint::ThrottledReplicas, _) => "specify a value".into(),
             (check, _) => format!("valid range: {check}"),
         };
         match self.default.filter(|it| !it.is_empty() && it.len() <= 20) {
@@ -41,36 +45,36 @@ impl Key {
     }
 
     /// Converts a number with a unit or digit separators to a plain number in this key's unit.
-    fn number(&self, value: &str) -> Option<String> {
+    fn suggest_number(&self, value: &str) -> Option<String> {
         let plain: String = value.chars().filter(|it| !"_, '".contains(*it)).collect();
         let end = plain.find(|it: char| it.is_ascii_alphabetic()).unwrap_or(plain.len());
         let (digits, unit) = plain.split_at(end);
         let number: i64 = digits.parse().ok()?;
         let factor = match unit.to_ascii_lowercase().as_str() {
             "" => 1,
-            unit if self.counts("bytes") || self.counts("size") => bytes_of(unit)?,
+            unit if self.has_unit("bytes") || self.has_unit("size") => bytes_per_unit(unit)?,
             unit => {
                 let of_key = match () {
-                    () if self.counts("ms") => 1,
-                    () if self.counts("seconds") => 1_000,
-                    () if self.counts("minutes") => 60_000,
-                    () if self.counts("hours") => 3_600_000,
+                    () if self.has_unit("ms") => 1,
+                    () if self.has_unit("seconds") => 1_000,
+                    () if self.has_unit("minutes") => 60_000,
+                    () if self.has_unit("hours") => 3_600_000,
                     () => return None,
                 };
-                let total = number.checked_mul(milliseconds_of(unit)?)?;
+                let total = number.checked_mul(milliseconds_per_unit(unit)?)?;
                 return (total % of_key == 0).then(|| (total / of_key).to_string());
             }
         };
         Some(number.checked_mul(factor)?.to_string())
     }
 
-    fn counts(&self, unit: &str) -> bool {
+    fn has_unit(&self, unit: &str) -> bool {
         self.name.split('.').any(|part| part == unit)
     }
 
     /// The allowed value closest to a misspelled one. Corrects each element of a list.
-    fn word(&self, value: &str) -> Option<String> {
-        let (Check::OneOf(words) | Check::OneOfIgnoringCase(words)) = self.check else {
+    fn suggest_allowed_value(&self, value: &str) -> Option<String> {
+        let (Constraint::OneOf(words) | Constraint::OneOfIgnoringCase(words)) = self.check else {
             return None;
         };
         let near = |element: &str| {
@@ -80,12 +84,13 @@ impl Key {
             distances.min().filter(|(distance, _)| *distance <= 2).map(|(_, word)| *word)
         };
         let short = value.len() <= 100;
-        let elements: Option<Vec<&str>> = elements(value).filter(|_| short).map(near).collect();
+        let elements: Option<Vec<&str>> =
+            list_elements(value).filter(|_| short).map(near).collect();
         elements.filter(|it| !it.is_empty()).map(|it| it.join(","))
     }
 }
 
-fn truth(value: &str) -> Option<&'static str> {
+fn suggest_boolean(value: &str) -> Option<&'static str> {
     match value.to_ascii_lowercase().as_str() {
         "yes" | "y" | "on" | "1" | "t" | "enable" | "enabled" | "ture" => Some("true"),
         "no" | "n" | "off" | "0" | "f" | "disable" | "disabled" | "flase" => Some("false"),
@@ -93,7 +98,7 @@ fn truth(value: &str) -> Option<&'static str> {
     }
 }
 
-fn bytes_of(unit: &str) -> Option<i64> {
+fn bytes_per_unit(unit: &str) -> Option<i64> {
     Some(match unit {
         "b" | "bytes" => 1,
         "k" | "kb" | "kib" => 1 << 10,
@@ -104,7 +109,7 @@ fn bytes_of(unit: &str) -> Option<i64> {
     })
 }
 
-fn milliseconds_of(unit: &str) -> Option<i64> {
+fn milliseconds_per_unit(unit: &str) -> Option<i64> {
     Some(match unit {
         "ms" => 1,
         "s" | "sec" | "seconds" => 1_000,
@@ -120,7 +125,7 @@ mod tests {
     use crate::server_key;
 
     #[test]
-    fn what_was_meant_is_found() {
+    fn invalid_values_get_a_suggested_fix() {
         for (key, value, expected) in [
             ("log.segment.bytes", "1GiB", "use log.segment.bytes=1073741824"),
             ("log.segment.bytes", "100_000_000", "use log.segment.bytes=100000000"),

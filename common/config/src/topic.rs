@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::key::{elements, parse_bool};
+use crate::key::{list_elements, parse_bool};
 use crate::{Key, Settings, Source, topic_key};
 
 /// The effective topic configuration that a partition's log uses.
@@ -69,13 +69,13 @@ impl TopicSettings {
     /// Applies a topic's overrides to the broker's defaults. Overrides were validated when they
     /// were set, so one that this version does not accept falls back to the broker's value.
     pub fn resolve(broker: &Settings, topic: &BTreeMap<String, String>) -> Self {
-        let value = |name: &str| value(broker, topic, name);
-        let long = |name: &str| number(&value(name));
+        let value = |name: &str| effective_value(broker, topic, name);
+        let long = |name: &str| parse_number(&value(name));
         let int = |name: &str| {
             i32::try_from(long(name)).expect("the table says that every such key is an INT")
         };
         let policy = value("cleanup.policy");
-        let has = |word: &str| elements(&policy).any(|it| it == word);
+        let has = |word: &str| list_elements(&policy).any(|it| it == word);
         let segment_bytes = match topic.get("internal.segment.bytes").map(|it| it.trim().parse()) {
             Some(Ok(bytes)) => bytes,
             _ => int("segment.bytes"),
@@ -128,12 +128,16 @@ impl Default for TopicSettings {
     }
 }
 
-fn number(value: &str) -> i64 {
+fn parse_number(value: &str) -> i64 {
     value.parse().expect("validated when it was set")
 }
 
-/// The effective value of a topic config. A broker default is converted to the topic key's unit.
-pub(crate) fn value(broker: &Settings, topic: &BTreeMap<String, String>, name: &str) -> String {
+/// A broker default is converted to the topic key's unit.
+pub(crate) fn effective_value(
+    broker: &Settings,
+    topic: &BTreeMap<String, String>,
+    name: &str,
+) -> String {
     let key = topic_key(name).unwrap_or_else(|| panic!("'{name}' is not a key of topics"));
     if let Some(own) = topic.get(name).filter(|it| key.validate(it).is_ok()) {
         return own.trim().to_string();
@@ -151,11 +155,9 @@ pub(crate) fn synonyms(broker: &Settings, key: &Key) -> Vec<Synonym> {
     let mut synonyms: Vec<Synonym> = Vec::new();
     for name in key.synonyms {
         let broker_key = crate::server_key(name).expect("synonyms are keys of brokers");
-        synonyms.extend(broker.layers(broker_key).into_iter().map(|(value, source)| Synonym {
-            name: broker_key.name,
-            value: value.to_string(),
-            source,
-        }));
+        synonyms.extend(broker.values_by_precedence(broker_key).into_iter().map(
+            |(value, source)| Synonym { name: broker_key.name, value: value.to_string(), source },
+        ));
     }
     synonyms
 }
@@ -169,7 +171,7 @@ pub(crate) fn in_units_of(key: &Key, synonym: &str, value: &str) -> String {
         it if it.ends_with(".minutes") => 60_000,
         _ => return value.to_string(),
     };
-    let value = number(value);
+    let value = parse_number(value);
     if value < 0 { "-1".into() } else { value.saturating_mul(factor).to_string() }
 }
 
@@ -186,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_set_means_kafkas_defaults() {
+    fn unset_topic_configs_have_kafkas_defaults() {
         let settings = TopicSettings::default();
         assert_eq!(settings.segment_bytes, 1 << 30);
         assert_eq!(settings.retention_ms, 7 * 24 * 3_600_000);
@@ -207,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn topic_then_broker_then_all_brokers_then_file() {
+    fn precedence_is_topic_then_broker_then_cluster_default_then_file() {
         let file = broker("log.retention.ms=1\nmin.insync.replicas=2");
         let all = file.with_dynamic(&topic(&[("log.retention.ms", "2")]), &BTreeMap::new());
         let one = all.with_dynamic(

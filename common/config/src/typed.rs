@@ -3,8 +3,8 @@
 use std::fmt;
 use std::marker::PhantomData;
 
-use crate::key::{elements, parse_bool};
-use crate::{Key, Type, Update, keys};
+use crate::key::{list_elements, parse_bool};
+use crate::{Key, Type, UpdateMode, keys};
 
 /// The [`Setting`] with this name. Its type comes from the table of keys.
 ///
@@ -75,7 +75,7 @@ impl<T: Value> DynamicSetting<T> {
 
 impl<const DYNAMIC: bool> Setting<i32, DYNAMIC> {
     /// Converts this INT setting to one whose value is read as an `i64`.
-    pub const fn long(self) -> Setting<i64, DYNAMIC> {
+    pub const fn widen_to_i64(self) -> Setting<i64, DYNAMIC> {
         Setting::unchecked(self.key)
     }
 }
@@ -118,7 +118,7 @@ impl Value for List {
     type Parsed<'a> = Vec<&'a str>;
 
     fn parse(text: Option<&str>) -> Vec<&str> {
-        elements(text.unwrap_or_default()).collect()
+        list_elements(text.unwrap_or_default()).collect()
     }
 }
 
@@ -173,7 +173,7 @@ scalars! {
 
 #[doc(hidden)]
 pub const fn is_dynamic(key: &Key) -> bool {
-    !matches!(key.update, Update::ReadOnly)
+    !matches!(key.update, UpdateMode::ReadOnly)
 }
 
 #[doc(hidden)]

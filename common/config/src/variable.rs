@@ -23,7 +23,7 @@ pub(crate) const IMAGE_VARIABLES: [(&str, &str); 12] = [
 
 /// The classification of an environment variable by its name.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Variable {
+pub enum VariableKind {
     /// The variable sets this config key.
     Key(String),
     /// The variable looks like a misspelled config key. The text is the warning to log.
@@ -35,10 +35,10 @@ pub enum Variable {
     Unrelated,
 }
 
-impl Variable {
-    pub fn named(variable: &str) -> Self {
+impl VariableKind {
+    pub fn classify(variable: &str) -> Self {
         let Some(rest) = variable.strip_prefix("KAFKA_") else { return Self::Unrelated };
-        let name = name_of_variable(rest.strip_prefix("CFG_").unwrap_or(rest));
+        let name = variable_to_key(rest.strip_prefix("CFG_").unwrap_or(rest));
         if server_key(&name).is_some() || name.starts_with(PREFIX) || is_provider_key(&name) {
             return Self::Key(name);
         }
@@ -57,7 +57,7 @@ impl Variable {
 
 /// Converts an environment variable's name to a key: `LOG_DIRS` becomes `log.dirs`, `__` becomes
 /// `_`, and `___` becomes `-`.
-pub(crate) fn name_of_variable(rest: &str) -> String {
+pub(crate) fn variable_to_key(rest: &str) -> String {
     let name = rest.to_lowercase().replace("___", "-").replace("__", "\0").replace('_', ".");
     name.replace('\0', "_")
 }

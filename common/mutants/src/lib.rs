@@ -190,8 +190,8 @@ mutants! {
     HealWithoutDelay = "heal-without-delay",
 }
 
-/// The mutants (deliberate bugs) that the tests of `metadata/zookeeper` detect, by delaying the
-/// responses of a real ZooKeeper ensemble.
+/// The mutants that the tests of `metadata/zookeeper` detect, by delaying the responses of a real
+/// ZooKeeper ensemble.
 pub const FOUND_WITH_ZOOKEEPER: &[Mutant] = &[
     Mutant::IgnoreOwnEpoch,
     Mutant::WriteToLeftStore,
@@ -202,22 +202,22 @@ pub const FOUND_WITH_ZOOKEEPER: &[Mutant] = &[
 #[cfg(feature = "possible")]
 static ENABLED: std::sync::OnceLock<Mutant> = std::sync::OnceLock::new();
 
-/// Whether `mutant`, a deliberate bug for testing the checkers, is enabled in this process.
+/// Whether `mutant` is enabled in this process.
 #[cfg(not(feature = "possible"))]
 #[inline(always)]
 pub const fn active(_mutant: Mutant) -> bool {
     false
 }
 
-/// Whether `mutant`, a deliberate bug for testing the checkers, is enabled in this process.
+/// Whether `mutant` is enabled in this process.
 #[cfg(feature = "possible")]
 #[inline]
 pub fn active(mutant: Mutant) -> bool {
     ENABLED.get() == Some(&mutant)
 }
 
-/// Enables the mutant (deliberate bug) that the environment variable `JANUS_MISTAKE` names, if any.
-/// Panics on an unknown name.
+/// Enables the mutant that the environment variable `JANUS_MISTAKE` names, if any. Panics on an
+/// unknown name.
 ///
 /// Inlined, so that its code and strings exist only in the programs that call it.
 #[cfg(feature = "possible")]

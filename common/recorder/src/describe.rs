@@ -28,7 +28,7 @@ impl Display for Event {
             }
             Self::Elected { epoch } => write!(f, "was elected in epoch {epoch}"),
             Self::Loaded { position, partitions } => {
-                let partitions = count(*partitions, "partition");
+                let partitions = pluralize(*partitions, "partition");
                 write!(f, "loaded {partitions} at metadata offset {}", position.offset)
             }
             Self::Resigned { epoch } => write!(f, "stopped serving in epoch {epoch}"),
@@ -41,7 +41,7 @@ impl Display for Event {
             }
             Self::Requested { cause } => write!(f, "received a request for {cause}"),
             Self::Committed { position, causes, records, .. } => {
-                let records = count(*records, "record");
+                let records = pluralize(*records, "record");
                 write!(f, "committed {records} at metadata offset {}", position.offset)?;
                 causes.iter().enumerate().try_for_each(|(index, cause)| {
                     write!(f, "{} {cause}", if index == 0 { ":" } else { "," })
@@ -50,7 +50,7 @@ impl Display for Event {
             Self::BrokerFenced { broker } => write!(f, "fenced broker {broker}"),
             Self::BrokerUnfenced { broker } => write!(f, "unfenced broker {broker}"),
             Self::LeadersMoved { from, to, partitions } => {
-                let partitions = count(*partitions, "partition");
+                let partitions = pluralize(*partitions, "partition");
                 match to {
                     Some(to) => write!(f, "made broker {to} the leader of {partitions}")?,
                     None => write!(f, "found no leader for {partitions}")?,
@@ -61,9 +61,11 @@ impl Display for Event {
             Self::ControllerDisconnected { reason } => {
                 write!(f, "disconnected from the controller: {reason}")
             }
-            Self::LogsRecovered { replicas } => write!(f, "recovered {}", count(*replicas, "log")),
+            Self::LogsRecovered { replicas } => {
+                write!(f, "recovered {}", pluralize(*replicas, "log"))
+            }
             Self::MetadataApplied { position, partitions, .. } => {
-                let partitions = count(*partitions, "partition");
+                let partitions = pluralize(*partitions, "partition");
                 write!(f, "applied metadata offset {}, which changes {partitions}", position.offset)
             }
             Self::RequestForwarded { position, .. } => {
@@ -151,6 +153,6 @@ impl Display for PartitionId {
     }
 }
 
-fn count(number: usize, noun: &str) -> String {
+fn pluralize(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }

@@ -14,7 +14,7 @@ pub use event::{
     BrokerFailure, Cause, ControllerFailure, Epoch, Event, LeaderState, PartitionId, Position,
     Scope,
 };
-pub use log::{Cursor, Entry, Page, ReplicaSample};
+pub use log::{Cursor, Entry, EventPage, ReplicaSample};
 
 use log::Log;
 
@@ -27,7 +27,7 @@ pub fn record(event: Event) {
 }
 
 /// Returns the recorded events after the cursor `after` whose class is in `scopes`, oldest first.
-pub fn read(after: Cursor, scopes: &[Scope]) -> Page {
+pub fn read(after: Cursor, scopes: &[Scope]) -> EventPage {
     log().read(after, scopes, uptime_us())
 }
 

@@ -33,7 +33,7 @@ pub struct Entry {
 
 /// The result of one read of the event log.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Page {
+pub struct EventPage {
     pub next: Cursor,
     /// The process's uptime when these events were read. A client uses it to convert event times to
     /// its own clock.
@@ -85,9 +85,9 @@ impl Log {
         ring.entries.push_back(Entry { sequence: self.end.after, uptime_us, unix_us, event });
     }
 
-    pub(crate) fn read(&self, cursor: Cursor, scopes: &[Scope], uptime_us: u64) -> Page {
+    pub(crate) fn read(&self, cursor: Cursor, scopes: &[Scope], uptime_us: u64) -> EventPage {
         let after = if cursor.process == self.end.process { cursor.after } else { 0 };
-        let mut page = Page { next: self.end, uptime_us, ..Page::default() };
+        let mut page = EventPage { next: self.end, uptime_us, ..EventPage::default() };
         for Ring { entries, evicted } in scopes.iter().map(|it| &self.rings[*it as usize]) {
             let first = entries.partition_point(|it| it.sequence <= after);
             page.events.extend(entries.range(first..).cloned());
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flood_is_bounded_reported_and_evicts_only_its_own_scope() {
+    fn an_overflow_is_reported_and_evicts_only_events_of_its_own_scope() {
         let mut log = Log::new(7);
         log.push(0, 0, Event::Started);
         (0..100_000).for_each(|broker| log.push(0, 0, Event::Heartbeat { broker }));

@@ -173,7 +173,7 @@ impl AclBinding {
             Err(AclError::ClusterName)
         } else if name.is_empty() {
             Err(AclError::EmptyName)
-        } else if self.texts().iter().any(|text| text.len() > NAME_BYTES_MAX) {
+        } else if self.string_fields().iter().any(|text| text.len() > NAME_BYTES_MAX) {
             Err(AclError::TooLong)
         } else {
             Ok(())
@@ -181,7 +181,7 @@ impl AclBinding {
     }
 
     /// The resource name, the principal and the host.
-    pub fn texts(&self) -> [&str; 3] {
+    pub fn string_fields(&self) -> [&str; 3] {
         [&self.pattern.name, self.entry.principal.as_str(), &self.entry.host]
     }
 }

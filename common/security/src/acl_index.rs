@@ -10,12 +10,12 @@ use crate::acl::{
     WILDCARD,
 };
 
-type ByName = OrdMap<Arc<str>, Arc<[AclEntry]>>;
-type Named<'a> = (&'a Arc<str>, &'a Arc<[AclEntry]>);
+type EntriesByName = OrdMap<Arc<str>, Arc<[AclEntry]>>;
+type NamedEntries<'a> = (&'a Arc<str>, &'a Arc<[AclEntry]>);
 
 /// A persistent map from resource patterns to their sorted entries. Cloning it is cheap.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Acls(OrdMap<(ResourceType, PatternType), ByName>);
+pub struct Acls(OrdMap<(ResourceType, PatternType), EntriesByName>);
 
 impl Acls {
     pub fn is_empty(&self) -> bool {
@@ -54,8 +54,8 @@ impl Acls {
     }
 
     /// The resource patterns whose ACLs differ in `next`. The cost is proportional to the changes.
-    pub fn changed(&self, next: &Self) -> Vec<ResourcePattern> {
-        let (mut changed, empty) = (Vec::new(), ByName::new());
+    pub fn changed_patterns(&self, next: &Self) -> Vec<ResourcePattern> {
+        let (mut changed, empty) = (Vec::new(), EntriesByName::new());
         let added = next.0.keys().filter(|kind| !self.0.contains_key(*kind));
         for kind in self.0.keys().chain(added) {
             let (before, after) =
@@ -79,7 +79,7 @@ impl Acls {
             {
                 continue;
             }
-            let add = |(name, entries): Named<'_>| {
+            let add = |(name, entries): NamedEntries<'_>| {
                 for entry in entries.iter().filter(|it| filter.matches_entry(it)) {
                     found.push(AclBinding { pattern: pattern(kind, name), entry: entry.clone() });
                 }
@@ -87,10 +87,10 @@ impl Acls {
             match (filter.name.as_deref(), filter.pattern_type, kind.1) {
                 (None, ..) => names.iter().for_each(add),
                 (Some(name), PatternFilter::Match, PatternType::Literal) => {
-                    literals(names, name).for_each(add)
+                    literal_matches(names, name).for_each(add)
                 }
                 (Some(name), PatternFilter::Match, PatternType::Prefixed) => {
-                    prefixes(names, name).for_each(add)
+                    prefix_matches(names, name).for_each(add)
                 }
                 (Some(name), ..) => names.get_key_value(name).into_iter().for_each(add),
             }
@@ -100,14 +100,14 @@ impl Acls {
 
     /// Returns the pattern type, pattern name and ACL entries of each pattern that matches a
     /// resource.
-    pub(crate) fn covering<'a>(
+    pub(crate) fn matching_patterns<'a>(
         &'a self,
         resource_type: ResourceType,
         name: &'a str,
-    ) -> impl Iterator<Item = (PatternType, Named<'a>)> {
+    ) -> impl Iterator<Item = (PatternType, NamedEntries<'a>)> {
         let of = |pattern_type| self.0.get(&(resource_type, pattern_type)).into_iter();
-        let literal = of(PatternType::Literal).flat_map(move |names| literals(names, name));
-        let prefixed = of(PatternType::Prefixed).flat_map(move |names| prefixes(names, name));
+        let literal = of(PatternType::Literal).flat_map(move |names| literal_matches(names, name));
+        let prefixed = of(PatternType::Prefixed).flat_map(move |names| prefix_matches(names, name));
         literal
             .map(|it| (PatternType::Literal, it))
             .chain(prefixed.map(|it| (PatternType::Prefixed, it)))
@@ -121,7 +121,10 @@ fn pattern(
     ResourcePattern { resource_type, pattern_type, name: name.clone() }
 }
 
-fn literals<'a>(names: &'a ByName, name: &str) -> impl Iterator<Item = Named<'a>> {
+fn literal_matches<'a>(
+    names: &'a EntriesByName,
+    name: &str,
+) -> impl Iterator<Item = NamedEntries<'a>> {
     let wildcard = names.get_key_value(WILDCARD).filter(|_| name != WILDCARD);
     names.get_key_value(name).into_iter().chain(wildcard)
 }
@@ -129,7 +132,10 @@ fn literals<'a>(names: &'a ByName, name: &str) -> impl Iterator<Item = Named<'a>
 /// Iterates over the ACL resource names that are prefixes of `name`, longest first. It searches the
 /// sorted map backward. After a key that is not a prefix, it skips ahead to the part that this key
 /// shares with `name`, because no longer prefix can remain.
-fn prefixes<'a>(names: &'a ByName, name: &'a str) -> impl Iterator<Item = Named<'a>> {
+fn prefix_matches<'a>(
+    names: &'a EntriesByName,
+    name: &'a str,
+) -> impl Iterator<Item = NamedEntries<'a>> {
     let mut bound = Some(name.len());
     std::iter::from_fn(move || {
         loop {

@@ -63,9 +63,9 @@ impl Authorizer {
         }
         let Action { operation, resource_type, name } = action;
         let (mut has_acls, mut allowed) = (false, false);
-        for (pattern_type, (name, entries)) in acls.covering(resource_type, name) {
+        for (pattern_type, (name, entries)) in acls.matching_patterns(resource_type, name) {
             has_acls = true;
-            for entry in applicable(entries, client, operation) {
+            for entry in applicable_entries(entries, client, operation) {
                 if entry.permission == Permission::Deny {
                     let pattern =
                         ResourcePattern { resource_type, pattern_type, name: name.clone() };
@@ -92,7 +92,7 @@ impl Authorizer {
         allows("")
             || acls.iter().any(|(pattern, entries)| {
                 pattern.resource_type == ResourceType::Topic
-                    && applicable(entries, client, Operation::Write).next().is_some()
+                    && applicable_entries(entries, client, Operation::Write).next().is_some()
                     && match pattern.pattern_type {
                         PatternType::Literal => allows(&pattern.name),
                         // For a prefixed ACL, authorize a topic name that extends the prefix. The
@@ -104,7 +104,7 @@ impl Authorizer {
 }
 
 /// The entries that apply to a client and an operation. `entries` is sorted by principal.
-fn applicable<'a>(
+fn applicable_entries<'a>(
     entries: &'a [AclEntry],
     client: Client<'a>,
     operation: Operation,

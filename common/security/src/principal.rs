@@ -30,7 +30,7 @@ impl Principal {
     }
 
     /// Describes a likely typo in a syntactically valid principal, such as `user:` for `User:`.
-    pub fn mistake(&self) -> Option<&'static str> {
+    pub fn likely_typo(&self) -> Option<&'static str> {
         let kind = self.0.split_once(':').map_or("", |(kind, _)| kind);
         if kind != "User" && kind.trim_matches(['"', '\'', ' ']).eq_ignore_ascii_case("user") {
             return Some("the type must be written as User, without quotes");
@@ -70,8 +70,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lists_and_misspelled_types_are_mistakes() {
-        let mistake = |text: &str| text.parse::<Principal>().unwrap().mistake();
+    fn lists_and_misspelled_types_are_reported_as_typos() {
+        let mistake = |text: &str| text.parse::<Principal>().unwrap().likely_typo();
         for text in ["user:a", "\"User:a\"", "User:a,b", "User:a,User:b", "User:CN=a, User:CN=b"] {
             assert!(mistake(text).is_some(), "{text}");
         }

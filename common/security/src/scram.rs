@@ -95,8 +95,8 @@ impl ScramCredential {
         iterations: u32,
     ) -> Self {
         let (stored_key, server_key) = match mechanism {
-            ScramMechanism::Sha256 => keys::<Sha256, Hmac<Sha256>>(salted_password),
-            ScramMechanism::Sha512 => keys::<Sha512, Hmac<Sha512>>(salted_password),
+            ScramMechanism::Sha256 => derive_keys::<Sha256, Hmac<Sha256>>(salted_password),
+            ScramMechanism::Sha512 => derive_keys::<Sha512, Hmac<Sha512>>(salted_password),
         };
         Self { salt, stored_key, server_key, iterations }
     }
@@ -145,7 +145,7 @@ impl ScramCredential {
 }
 
 /// Derives SCRAM's `StoredKey` and `ServerKey` from the salted password.
-fn keys<H: Digest, M: Mac + KeyInit>(salted_password: &[u8]) -> (Vec<u8>, Vec<u8>) {
+fn derive_keys<H: Digest, M: Mac + KeyInit>(salted_password: &[u8]) -> (Vec<u8>, Vec<u8>) {
     let sign = |message: &str| {
         let mac = M::new_from_slice(salted_password).expect("HMAC accepts any key length");
         mac.chain_update(message).finalize().into_bytes()

@@ -87,14 +87,14 @@ proptest! {
     }
 
     #[test]
-    fn a_rate_survives_text(value in proptest::num::f64::NORMAL) {
+    fn a_rate_round_trips_through_text(value in proptest::num::f64::NORMAL) {
         let rate = Rate::new(value).unwrap();
         prop_assert_eq!(Rate::try_from(String::from(rate)), Ok(rate));
     }
 }
 
 #[test]
-fn only_permissions_imply_other_operations() {
+fn only_allow_acls_imply_other_operations() {
     let on_orders = |permission, operation| acl(permission, "alice", operation, Literal, "orders");
     assert!(allows(&[on_orders(Allow, Write), on_orders(Deny, Read)], "::1", Describe));
     assert!(allows(&[on_orders(Allow, AlterConfigs)], "::1", DescribeConfigs));
@@ -116,7 +116,7 @@ fn a_host_matches_every_spelling_of_its_address() {
 }
 
 #[test]
-fn a_producer_needs_a_topic_that_no_denial_covers() {
+fn may_write_some_topic_needs_a_topic_that_no_deny_acl_covers() {
     let alice = Principal::user("alice");
     for (pattern_type, name, expected) in [
         (Literal, "shop", true),
@@ -215,7 +215,7 @@ fn too_many_keys_share_a_bucket_until_idle_ones_are_evicted() {
 }
 
 #[test]
-fn a_credential_survives_text_and_is_hidden_from_logs() {
+fn a_credential_round_trips_through_text_and_is_hidden_from_logs() {
     for mechanism in ScramMechanism::ALL {
         let credential =
             ScramCredential::from_salted_password(mechanism, b"salted", vec![0xfb], 4096);

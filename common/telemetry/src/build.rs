@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use crate::{Kind, Page};
+use crate::{Kind, MetricsPage};
 
 /// Writes metrics for the server's build, each feature's highest supported level, and each
 /// feature's finalized level if known.
-pub fn write_build(
-    page: &mut Page,
+pub fn write_build_metrics(
+    page: &mut MetricsPage,
     build: &str,
     supported: &BTreeMap<&str, RangeInclusive<i16>>,
     finalized: impl Fn(&str) -> Option<i16>,

@@ -4,7 +4,7 @@
 //! [{"event":"suspected","of":"broker 2","unix_us":1766000000123456,"age_us":5012}]
 //! ```
 
-use recorder::{Cursor, Event, Page};
+use recorder::{Cursor, Event, EventPage};
 use serde_json::{Value, json};
 
 /// The maximum number of entries at `/events`.
@@ -38,7 +38,7 @@ impl<'a> Query<'a> {
 }
 
 /// Builds the `/events` response: a JSON list of the most recent failover events, oldest first.
-pub(crate) fn summary(page: &Page) -> Value {
+pub(crate) fn summary(page: &EventPage) -> Value {
     let mut steps = Vec::new();
     for entry in &page.events {
         let mut add = |event: &str, of: String, earlier_us: u64| {
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_are_kept_in_order() {
+    fn the_summary_keeps_the_newest_events_in_order() {
         for controller in 0..KEPT as i32 + 1 {
             recorder::record(Event::ControllerLost { controller });
         }

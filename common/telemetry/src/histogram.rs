@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::{Family, Recent};
+use crate::{Family, RecentReadings};
 
 /// A monotonically increasing counter metric.
 #[derive(Debug, Default)]
@@ -43,12 +43,12 @@ const QUANTILES: [(&str, f64); 6] = [
 pub struct Histogram {
     counts: [AtomicU64; BUCKETS],
     sum_us: AtomicU64,
-    recent: Recent<Durations>,
+    recent: RecentReadings<HistogramSnapshot>,
 }
 
-/// A snapshot of one histogram, or of several merged ones.
+/// May combine several histograms.
 #[derive(Clone, Debug)]
-pub struct Durations {
+pub struct HistogramSnapshot {
     counts: Box<[u64; BUCKETS]>,
     sum_us: u64,
 }
@@ -56,11 +56,15 @@ pub struct Durations {
 impl Default for Histogram {
     fn default() -> Self {
         let counts = std::array::from_fn(|_| AtomicU64::new(0));
-        Self { counts, sum_us: AtomicU64::new(0), recent: Recent::new(Durations::default()) }
+        Self {
+            counts,
+            sum_us: AtomicU64::new(0),
+            recent: RecentReadings::new(HistogramSnapshot::default()),
+        }
     }
 }
 
-impl Default for Durations {
+impl Default for HistogramSnapshot {
     fn default() -> Self {
         Self { counts: Box::new([0; BUCKETS]), sum_us: 0 }
     }
@@ -74,38 +78,38 @@ impl Histogram {
         self.sum_us.fetch_add(us, Ordering::Relaxed);
     }
 
-    /// A snapshot of all durations recorded so far.
-    pub fn all(&self) -> Durations {
-        Durations {
+    /// Covers all durations recorded so far.
+    pub fn snapshot(&self) -> HistogramSnapshot {
+        HistogramSnapshot {
             counts: Box::new(std::array::from_fn(|at| self.counts[at].load(Ordering::Relaxed))),
             sum_us: self.sum_us.load(Ordering::Relaxed),
         }
     }
 
     /// Two snapshots: all recorded durations, and those of the last one to two minutes.
-    pub fn all_and_recent(&self) -> (Durations, Durations) {
-        let all = self.all();
-        let (_, earlier) = self.recent.earlier(Instant::now(), &all);
+    pub fn total_and_recent_snapshots(&self) -> (HistogramSnapshot, HistogramSnapshot) {
+        let all = self.snapshot();
+        let (_, earlier) = self.recent.baseline(Instant::now(), &all);
         let counts = std::array::from_fn(|at| all.counts[at].saturating_sub(earlier.counts[at]));
         let sum_us = all.sum_us.saturating_sub(earlier.sum_us);
-        let recent = Durations { counts: Box::new(counts), sum_us };
+        let recent = HistogramSnapshot { counts: Box::new(counts), sum_us };
         (all, recent)
     }
 
     /// Writes a Prometheus summary in milliseconds. As in Kafka, the count and sum are cumulative.
     /// The quantiles cover the last one to two minutes.
     pub fn write_summary_ms(&self, family: &mut Family<'_>, labels: &[(&str, &str)]) {
-        let (all, recent) = self.all_and_recent();
+        let (all, recent) = self.total_and_recent_snapshots();
         all.write_summary_ms(&recent, family, labels);
     }
 
     /// Writes the durations as a Prometheus histogram in seconds.
     pub fn write_seconds(&self, family: &mut Family<'_>, labels: &[(&str, &str)]) {
-        self.all().write_seconds(family, labels);
+        self.snapshot().write_seconds(family, labels);
     }
 }
 
-impl Durations {
+impl HistogramSnapshot {
     /// The number of recorded durations.
     pub fn count(&self) -> u64 {
         self.counts.iter().sum()
@@ -149,8 +153,8 @@ impl Durations {
             family.sample(&labelled, recent.quantile_ms(quantile));
             labelled.pop();
         }
-        family.suffixed("_sum", labels, self.sum_us as f64 / 1_000.0);
-        family.suffixed("_count", labels, self.count());
+        family.suffixed_sample("_sum", labels, self.sum_us as f64 / 1_000.0);
+        family.suffixed_sample("_count", labels, self.count());
     }
 
     fn write_seconds(&self, family: &mut Family<'_>, labels: &[(&str, &str)]) {
@@ -161,12 +165,12 @@ impl Durations {
             let end_us = bucket_end_us(at);
             if end_us.is_power_of_two() && end_us >= 256 && at + 1 < BUCKETS {
                 let end = (end_us as f64 / 1e6).to_string();
-                family.suffixed("_bucket", &[labels, &[("le", &end)]].concat(), seen);
+                family.suffixed_sample("_bucket", &[labels, &[("le", &end)]].concat(), seen);
             }
         }
-        family.suffixed("_bucket", &[labels, &[("le", "+Inf")]].concat(), seen);
-        family.suffixed("_sum", labels, self.sum_us as f64 / 1e6);
-        family.suffixed("_count", labels, seen);
+        family.suffixed_sample("_bucket", &[labels, &[("le", "+Inf")]].concat(), seen);
+        family.suffixed_sample("_sum", labels, self.sum_us as f64 / 1e6);
+        family.suffixed_sample("_count", labels, seen);
     }
 }
 
@@ -190,7 +194,7 @@ fn bucket_end_us(at: usize) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Kind, Page};
+    use crate::{Kind, MetricsPage};
 
     #[test]
     fn every_duration_lies_in_the_bucket_that_ends_after_it() {
@@ -205,26 +209,26 @@ mod tests {
     }
 
     #[test]
-    fn quantiles_are_right_by_an_eighth_or_two() {
+    fn quantiles_are_accurate_to_within_25_percent() {
         let histogram = Histogram::default();
         (1..=1_000).for_each(|ms| histogram.record(Duration::from_millis(ms)));
-        let (all, recent) = histogram.all_and_recent();
+        let (all, recent) = histogram.total_and_recent_snapshots();
         assert_eq!([all.count(), recent.count()], [1_000, 1_000]);
         for (quantile, exact) in [(0.5, 500.0), (0.99, 990.0)] {
             let found = recent.quantile_ms(quantile);
             assert!((exact..exact * 1.25).contains(&found), "{quantile}: {found}");
         }
         assert_eq!(all.mean_ms(), 500.5);
-        assert_eq!(Durations::default().quantile_ms(0.99), 0.0);
+        assert_eq!(HistogramSnapshot::default().quantile_ms(0.99), 0.0);
     }
 
     #[test]
-    fn buckets_are_cumulative_and_end_with_all() {
+    fn buckets_are_cumulative_and_end_with_inf() {
         let histogram = Histogram::default();
         for ms in [1, 10, 10, 100_000] {
             histogram.record(Duration::from_millis(ms));
         }
-        let mut page = Page::default();
+        let mut page = MetricsPage::default();
         histogram.write_seconds(&mut page.family("took", Kind::Histogram, "How long"), &[]);
         let text = page.finish();
         assert!(text.contains("took_bucket{le=\"0.001024\"} 1\n"), "{text}");

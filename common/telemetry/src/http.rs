@@ -20,12 +20,12 @@ use hyper::service::{Service, service_fn};
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use recorder::{Cursor, ReplicaSample, Scope};
-use tls::{Handshake, Handshakes};
+use tls::{HandshakeLimiter, HandshakeSlot};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::timeout;
 
-use crate::{Page, events};
+use crate::{MetricsPage, events};
 
 /// The limit on connections that are idle, queued or serving a health probe. At the limit, a new
 /// connection evicts the oldest.
@@ -43,48 +43,49 @@ const EXCHANGE_DEADLINE: Duration = Duration::from_secs(10);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// A broker or controller whose health and metrics are served over HTTP.
-pub trait Observed: Send + Sync + 'static {
+pub trait MonitoredServer: Send + Sync + 'static {
     /// Checks that the server is ready for traffic (`/readyz`). The error is the reason why not.
-    fn ready(&self) -> Result<(), String>;
+    fn check_ready(&self) -> Result<(), String>;
 
     /// Checks that the server is ready and has caught up after a restart (`/in-sync`).
-    fn in_sync(&self) -> Result<(), String> {
-        self.ready()
+    fn check_in_sync(&self) -> Result<(), String> {
+        self.check_ready()
     }
 
     /// Checks that the server can stop without an outage (`/can-stop`). `allow_downtime` accepts
     /// the outage of anything that is not replicated.
-    fn can_stop(&self, allow_downtime: bool) -> Check;
+    fn can_stop(&self, allow_downtime: bool) -> HealthCheck;
 
     /// Returns the current offsets of this server's replicas of a topic, for `/recorder`. The
     /// number of replicas is capped. Never blocks.
-    fn sample(&self, _topic: &str) -> Vec<ReplicaSample> {
+    fn sample_replicas(&self, _topic: &str) -> Vec<ReplicaSample> {
         Vec::new()
     }
 
     /// Writes all metrics for a scrape. It may block, and is never called concurrently.
-    fn measure(&self, page: &mut Page);
+    fn write_metrics(&self, page: &mut MetricsPage);
 }
 
 /// An asynchronous health check that may query other servers. Its error is shown to the user.
-pub type Check = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
+pub type HealthCheck = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
 
-type Measure = Arc<dyn Fn(&mut Page) + Send + Sync>;
+type MetricsWriter = Arc<dyn Fn(&mut MetricsPage) + Send + Sync>;
 
 /// A bound metrics listener.
 pub struct Endpoint {
     pub listener: TcpListener,
     pub tls: Option<tls::Acceptor>,
     /// Writes the metrics that do not depend on the server's role.
-    pub extra_metrics: Measure,
+    pub extra_metrics: MetricsWriter,
 }
 
 /// Serves metrics and health checks over HTTP until the task is dropped.
-pub async fn serve(endpoint: Endpoint, observed: Arc<dyn Observed>) {
+pub async fn serve(endpoint: Endpoint, observed: Arc<dyn MonitoredServer>) {
     let Endpoint { listener, tls, extra_metrics } = endpoint;
     let capacity =
         (procinfo::open_file_limit().unwrap_or(usize::MAX) / 32).clamp(PAGES_MAX, PENDING_MAX);
-    let mut slots = Handshakes::new(capacity, EXCHANGE_DEADLINE).with_grace_period(GRACE_PERIOD);
+    let mut slots =
+        HandshakeLimiter::new(capacity, EXCHANGE_DEADLINE).with_grace_period(GRACE_PERIOD);
     let pages = Arc::new(Semaphore::new(PAGES_MAX));
     let router = router(observed, extra_metrics);
     loop {
@@ -97,7 +98,7 @@ pub async fn serve(endpoint: Endpoint, observed: Arc<dyn Observed>) {
             }
         };
         let slot = slots.begin().await;
-        let exchange = exchange(stream, slot, tls.clone(), router.clone(), pages.clone());
+        let exchange = serve_one_request(stream, slot, tls.clone(), router.clone(), pages.clone());
         tokio::spawn(async move {
             match timeout(EXCHANGE_DEADLINE, exchange).await {
                 Ok(Ok(())) => {}
@@ -110,9 +111,9 @@ pub async fn serve(endpoint: Endpoint, observed: Arc<dyn Observed>) {
 
 /// Serves one HTTP request. A new connection may evict this one, except while it serves a large or
 /// slow response, for which it holds a permit of the `pages` semaphore.
-async fn exchange(
+async fn serve_one_request(
     socket: TcpStream,
-    slot: Handshake,
+    slot: HandshakeSlot,
     tls: Option<tls::Acceptor>,
     router: Router,
     pages: Arc<Semaphore>,
@@ -146,15 +147,15 @@ async fn exchange(
 }
 
 #[derive(Clone)]
-struct Site {
-    observed: Arc<dyn Observed>,
-    extra_metrics: Measure,
+struct HandlerState {
+    observed: Arc<dyn MonitoredServer>,
+    extra_metrics: MetricsWriter,
     /// Serializes metrics scrapes. It stays locked until a scrape ends, even if the client
     /// disconnects.
     scraping: Arc<Mutex<()>>,
 }
 
-fn router(observed: Arc<dyn Observed>, extra_metrics: Measure) -> Router {
+fn router(observed: Arc<dyn MonitoredServer>, extra_metrics: MetricsWriter) -> Router {
     let not_found = "not found; available paths: /metrics, /events, /healthz, /readyz, /in-sync, /can-stop, /recorder\n";
     Router::new()
         .route("/metrics", get(metrics))
@@ -165,15 +166,17 @@ fn router(observed: Arc<dyn Observed>, extra_metrics: Measure) -> Router {
         .route("/in-sync", get(in_sync))
         .route("/can-stop", get(can_stop))
         .fallback((StatusCode::NOT_FOUND, not_found))
-        .with_state(Site { observed, extra_metrics, scraping: Arc::default() })
+        .with_state(HandlerState { observed, extra_metrics, scraping: Arc::default() })
 }
 
-async fn metrics(State(Site { observed, extra_metrics, scraping }): State<Site>) -> Response {
+async fn metrics(
+    State(HandlerState { observed, extra_metrics, scraping }): State<HandlerState>,
+) -> Response {
     let guard = scraping.lock_owned().await;
     let page = tokio::task::spawn_blocking(move || {
         let _guard = guard;
-        let mut page = Page::default();
-        observed.measure(&mut page);
+        let mut page = MetricsPage::default();
+        observed.write_metrics(&mut page);
         extra_metrics(&mut page);
         page.finish()
     });
@@ -189,12 +192,12 @@ async fn event_summary() -> Response {
     json(events::summary(&recorder::read(Cursor::default(), &[Scope::Cluster])).to_string())
 }
 
-async fn recorded_events(State(site): State<Site>, uri: Uri) -> Response {
+async fn recorded_events(State(site): State<HandlerState>, uri: Uri) -> Response {
     let Some(query) = events::Query::parse(uri.query().unwrap_or_default()) else {
         return (StatusCode::BAD_REQUEST, events::Query::USAGE).into_response();
     };
     let mut page = recorder::read(query.cursor, &Scope::ALL);
-    page.replicas = query.topic.map(|it| site.observed.sample(it)).unwrap_or_default();
+    page.replicas = query.topic.map(|it| site.observed.sample_replicas(it)).unwrap_or_default();
     json(serde_json::to_string(&page).expect("plain data is valid JSON"))
 }
 
@@ -202,21 +205,21 @@ fn json(body: String) -> Response {
     ([(CONTENT_TYPE, "application/json")], body + "\n").into_response()
 }
 
-async fn readiness(State(site): State<Site>) -> (StatusCode, String) {
-    match site.observed.ready() {
+async fn readiness(State(site): State<HandlerState>) -> (StatusCode, String) {
+    match site.observed.check_ready() {
         Ok(()) => (StatusCode::OK, "ready\n".into()),
         Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, reason + "\n"),
     }
 }
 
-async fn in_sync(State(site): State<Site>) -> (StatusCode, String) {
-    match site.observed.in_sync() {
+async fn in_sync(State(site): State<HandlerState>) -> (StatusCode, String) {
+    match site.observed.check_in_sync() {
         Ok(()) => (StatusCode::OK, "in sync\n".into()),
         Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, reason + "\n"),
     }
 }
 
-async fn can_stop(State(site): State<Site>, uri: Uri) -> (StatusCode, String) {
+async fn can_stop(State(site): State<HandlerState>, uri: Uri) -> (StatusCode, String) {
     let allow_downtime = match uri.query() {
         None => false,
         Some("allow-downtime") => true,
@@ -236,23 +239,23 @@ mod tests {
 
     use super::*;
 
-    struct Sick;
+    struct UnhealthyServer;
 
-    impl Observed for Sick {
-        fn ready(&self) -> Result<(), String> {
+    impl MonitoredServer for UnhealthyServer {
+        fn check_ready(&self) -> Result<(), String> {
             Err("not well".into())
         }
 
-        fn can_stop(&self, allow_downtime: bool) -> Check {
+        fn can_stop(&self, allow_downtime: bool) -> HealthCheck {
             Box::pin(async move { allow_downtime.then_some(()).ok_or("needed".into()) })
         }
 
-        fn measure(&self, page: &mut Page) {
+        fn write_metrics(&self, page: &mut MetricsPage) {
             page.gauge("temperature", "In degrees", 39.5);
         }
     }
 
-    async fn ask(address: std::net::SocketAddr, request: &str) -> String {
+    async fn send_request(address: std::net::SocketAddr, request: &str) -> String {
         let mut stream = TcpStream::connect(address).await.unwrap();
         stream.write_all(request.as_bytes()).await.unwrap();
         let mut answer = String::new();
@@ -265,8 +268,9 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let endpoint = Endpoint { listener, tls: None, extra_metrics: Arc::new(|_| {}) };
-        let serving = tokio::spawn(serve(endpoint, Arc::new(Sick)));
-        let get = async |path: &str| ask(address, &format!("GET {path} HTTP/1.1\r\n\r\n")).await;
+        let serving = tokio::spawn(serve(endpoint, Arc::new(UnhealthyServer)));
+        let get =
+            async |path: &str| send_request(address, &format!("GET {path} HTTP/1.1\r\n\r\n")).await;
         assert!(get("/metrics").await.ends_with(
             "\r\n\r\n# HELP temperature In degrees\n# TYPE temperature gauge\ntemperature 39.5\n"
         ));
@@ -284,10 +288,14 @@ mod tests {
         }
         assert!(get("/in-sync").await.starts_with("HTTP/1.1 503 "));
         assert!(get("/").await.starts_with("HTTP/1.1 404 "));
-        let head = ask(address, "HEAD /healthz HTTP/1.1\r\n\r\n").await;
+        let head = send_request(address, "HEAD /healthz HTTP/1.1\r\n\r\n").await;
         assert!(head.ends_with("\r\n\r\n"), "{head}");
-        assert!(ask(address, "POST /metrics HTTP/1.1\r\n\r\n").await.starts_with("HTTP/1.1 405 "));
-        let endless = ask(address, &"x".repeat(REQUEST_BYTES_MAX)).await;
+        assert!(
+            send_request(address, "POST /metrics HTTP/1.1\r\n\r\n")
+                .await
+                .starts_with("HTTP/1.1 405 ")
+        );
+        let endless = send_request(address, &"x".repeat(REQUEST_BYTES_MAX)).await;
         assert!(endless.starts_with("HTTP/1.1 431 "), "{endless}");
         serving.abort();
     }

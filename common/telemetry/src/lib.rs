@@ -3,7 +3,7 @@
 //! ```text
 //!  request path --> Counter, Histogram (relaxed atomics) --+
 //!  images, replicas, the process itself (read at a scrape) --> Page --> http: /metrics
-//!                                       Observed::ready -----------------> http: /readyz, /healthz
+//!                                       MonitoredServer::ready -----------------> http: /readyz, /healthz
 //!  the crate `recorder` ------------------------------------> events --> http: /recorder, /events
 //!  tracing --> logging (text or JSON) --> stderr, or rotation (files of a bounded size and number)
 //! ```
@@ -24,13 +24,13 @@ mod recent;
 mod renamed_loggers;
 mod rotation;
 
-pub use build::write_build;
-pub use histogram::{Counter, Durations, Histogram};
-pub use http::{Check, Endpoint, Observed, serve};
+pub use build::write_build_metrics;
+pub use histogram::{Counter, Histogram, HistogramSnapshot};
+pub use http::{Endpoint, HealthCheck, MonitoredServer, serve};
 pub use levels::LogLevels;
-pub use log_limit::LogLimit;
-pub use logging::{LogFormat, Logging, init_logging};
-pub use page::{Family, Kind, Page};
-pub use process::Process;
-pub use recent::Recent;
-pub use rotation::Rotation;
+pub use log_limit::LogRateLimiter;
+pub use logging::{LogFormat, LoggingConfig, init_logging};
+pub use page::{Family, Kind, MetricsPage};
+pub use process::ProcessMetrics;
+pub use recent::RecentReadings;
+pub use rotation::RotatingFile;

@@ -7,15 +7,15 @@ use std::time::{Duration, Instant};
 const WINDOW: Duration = Duration::from_secs(10);
 const LINES_PER_WINDOW: u64 = 10;
 
-/// A rate limiter that logs at most ten warnings in ten seconds. The next warning that is logged
-/// reports how many were suppressed.
+/// Logs at most ten warnings in ten seconds. The next warning that is logged reports how many were
+/// suppressed.
 #[derive(Debug, Default)]
-pub struct LogLimit {
+pub struct LogRateLimiter {
     /// The start of the current rate limit window, and the number of warnings in it.
     window: Mutex<Option<(Instant, u64)>>,
 }
 
-impl LogLimit {
+impl LogRateLimiter {
     pub fn warn(&self, message: Arguments<'_>) {
         match self.admit(Instant::now()) {
             Some(0) => tracing::warn!("{message}"),
@@ -42,7 +42,7 @@ mod tests {
 
     #[test]
     fn suppressed_lines_are_counted_in_the_next_window() {
-        let (limit, now) = (LogLimit::default(), Instant::now());
+        let (limit, now) = (LogRateLimiter::default(), Instant::now());
         assert_eq!((0..100).filter_map(|_| limit.admit(now)).count(), 10);
         assert_eq!(limit.admit(now + WINDOW), Some(90));
         assert_eq!(limit.admit(now + WINDOW), Some(0));

@@ -17,7 +17,7 @@ use tracing_subscriber::prelude::*;
 use tracing_subscriber::registry::LookupSpan;
 
 use crate::renamed_loggers::with_new_names;
-use crate::{LogLevels, Rotation};
+use crate::{LogLevels, RotatingFile};
 
 /// The log filter if `RUST_LOG` is not set. It silences noisy libraries. openraft logs internals at
 /// INFO, and warns on every attempt to reach a voter that is down. It also logs errors when a
@@ -36,9 +36,8 @@ pub enum LogFormat {
     Json,
 }
 
-/// A server's logging configuration.
 #[derive(Clone, Debug)]
-pub struct Logging {
+pub struct LoggingConfig {
     pub format: LogFormat,
     /// The directory for log files; `None` logs to stderr.
     pub directory: Option<PathBuf>,
@@ -51,12 +50,12 @@ pub struct Logging {
 }
 
 /// Initializes logging for this process. `RUST_LOG` sets the log levels.
-pub fn init_logging(logging: &Logging) -> io::Result<()> {
+pub fn init_logging(logging: &LoggingConfig) -> io::Result<()> {
     let filter = EnvFilter::try_from_default_env()
         .map_or_else(|_| EnvFilter::new(DEFAULT_FILTER), with_new_names);
     let writer = match &logging.directory {
         None => BoxMakeWriter::new(io::stderr),
-        Some(directory) => BoxMakeWriter::new(Mutex::new(Rotation::open(
+        Some(directory) => BoxMakeWriter::new(Mutex::new(RotatingFile::open(
             directory,
             &logging.name,
             logging.file_bytes_max,
@@ -69,15 +68,15 @@ pub fn init_logging(logging: &Logging) -> io::Result<()> {
         .with_ansi(false)
         .log_internal_errors(true);
     match logging.format {
-        LogFormat::Text => registry.with(lines.event_format(KafkaLine)).init(),
-        LogFormat::Json => registry.with(lines.event_format(JsonLine)).init(),
+        LogFormat::Text => registry.with(lines.event_format(KafkaLineFormatter)).init(),
+        LogFormat::Json => registry.with(lines.event_format(JsonLineFormatter)).init(),
     }
     Ok(())
 }
 
-struct KafkaLine;
+struct KafkaLineFormatter;
 
-impl<S, N> FormatEvent<S, N> for KafkaLine
+impl<S, N> FormatEvent<S, N> for KafkaLineFormatter
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
     N: for<'a> FormatFields<'a> + 'static,
@@ -96,9 +95,9 @@ where
     }
 }
 
-struct JsonLine;
+struct JsonLineFormatter;
 
-impl<S, N> FormatEvent<S, N> for JsonLine
+impl<S, N> FormatEvent<S, N> for JsonLineFormatter
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
     N: for<'a> FormatFields<'a> + 'static,
@@ -110,7 +109,7 @@ where
         event: &Event<'_>,
     ) -> fmt::Result {
         let metadata = event.metadata();
-        let mut line = Line::default();
+        let mut line = JsonFields::default();
         line.0.insert("timestamp".into(), Timestamp::now().to_string().into());
         line.0.insert("level".into(), metadata.level().as_str().into());
         line.0.insert("logger".into(), metadata.target().into());
@@ -121,9 +120,9 @@ where
 
 /// The fields of an event; the text of the event is the field `message`.
 #[derive(Default)]
-struct Line(Map<String, Value>);
+struct JsonFields(Map<String, Value>);
 
-impl Visit for Line {
+impl Visit for JsonFields {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         self.0.insert(field.name().into(), format!("{value:?}").into());
     }
@@ -152,9 +151,9 @@ mod tests {
     use super::*;
 
     #[derive(Clone, Default)]
-    struct Shared(Arc<Mutex<Vec<u8>>>);
+    struct SharedBuffer(Arc<Mutex<Vec<u8>>>);
 
-    impl io::Write for Shared {
+    impl io::Write for SharedBuffer {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             self.0.lock().unwrap().write(bytes)
         }
@@ -165,12 +164,12 @@ mod tests {
     }
 
     #[test]
-    fn a_line_of_json_is_one_object_whatever_the_message() {
-        let written = Shared::default();
+    fn a_json_log_line_is_one_object_for_any_message() {
+        let written = SharedBuffer::default();
         let writer = written.clone();
         let subscriber = tracing_subscriber::fmt()
             .with_writer(move || writer.clone())
-            .event_format(JsonLine)
+            .event_format(JsonLineFormatter)
             .finish();
         tracing::subscriber::with_default(subscriber, || {
             tracing::warn!(partition = 3, topic = "orders", "two \"lines\"\nof text");

@@ -17,7 +17,7 @@ pub enum Kind {
 
 /// The response body of one Prometheus scrape.
 #[derive(Debug, Default)]
-pub struct Page {
+pub struct MetricsPage {
     text: String,
 }
 
@@ -29,7 +29,7 @@ pub struct Family<'a> {
     name: &'a str,
 }
 
-impl Page {
+impl MetricsPage {
     /// Starts a metric family, which may have no samples.
     pub fn family<'a>(&'a mut self, name: &'a str, kind: Kind, help: &str) -> Family<'a> {
         let kind = match kind {
@@ -62,11 +62,16 @@ impl Page {
 impl Family<'_> {
     /// Writes one sample. `value` must display as a number.
     pub fn sample(&mut self, labels: &[(&str, &str)], value: impl Display) {
-        self.suffixed("", labels, value);
+        self.suffixed_sample("", labels, value);
     }
 
     /// Writes a summary or histogram sample whose name ends in `_bucket`, `_sum` or `_count`.
-    pub(crate) fn suffixed(&mut self, suffix: &str, labels: &[(&str, &str)], value: impl Display) {
+    pub(crate) fn suffixed_sample(
+        &mut self,
+        suffix: &str,
+        labels: &[(&str, &str)],
+        value: impl Display,
+    ) {
         self.text.push_str(self.name);
         self.text.push_str(suffix);
         for (index, (name, value)) in labels.iter().enumerate() {
@@ -96,7 +101,7 @@ mod tests {
 
     #[test]
     fn labels_are_escaped_and_numbers_are_plain() {
-        let mut page = Page::default();
+        let mut page = MetricsPage::default();
         let mut family = page.family("lag", Kind::Gauge, "How far behind");
         family.sample(&[("group", "a\"b\\c\nd"), ("partition", "0")], 7);
         family.sample(&[], 0.25);

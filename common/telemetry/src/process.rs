@@ -4,26 +4,26 @@ use std::time::{Duration, Instant};
 
 use tokio::runtime::{Handle, RuntimeMetrics};
 
-use crate::{Page, Recent};
+use crate::{MetricsPage, RecentReadings};
 
 /// Collects the metrics of this process and its Tokio runtime.
 #[derive(Debug)]
-pub struct Process {
+pub struct ProcessMetrics {
     started: f64,
     /// Earlier readings of the total busy time of the Tokio worker threads.
-    busy: Recent<Duration>,
+    busy: RecentReadings<Duration>,
 }
 
-impl Default for Process {
+impl Default for ProcessMetrics {
     fn default() -> Self {
         let started = recorder::unix_time();
-        Self { started: started.as_secs_f64(), busy: Recent::new(Duration::ZERO) }
+        Self { started: started.as_secs_f64(), busy: RecentReadings::new(Duration::ZERO) }
     }
 }
 
-impl Process {
+impl ProcessMetrics {
     /// Writes the `process_*` metrics, omitting those that the operating system does not report.
-    pub fn write(&self, page: &mut Page) {
+    pub fn write(&self, page: &mut MetricsPage) {
         let pid = procinfo::own_pid();
         if let Some(stat) = procinfo::stat(pid) {
             let seconds = stat.cpu_ticks as f64 / procinfo::ticks_per_second() as f64;
@@ -50,7 +50,7 @@ impl Process {
 
     /// Writes the Tokio runtime's metrics. Returns the fraction of the last one to two minutes for
     /// which its worker threads were idle.
-    pub fn write_runtime(&self, page: &mut Page) -> f64 {
+    pub fn write_runtime(&self, page: &mut MetricsPage) -> f64 {
         let metrics = Handle::current().metrics();
         let (now, workers) = (Instant::now(), metrics.num_workers());
         let busy = busy_time(&metrics);
@@ -65,7 +65,7 @@ impl Process {
             "Tasks queued for a worker thread",
             metrics.global_queue_depth(),
         );
-        let (since, before) = self.busy.earlier(now, &busy);
+        let (since, before) = self.busy.baseline(now, &busy);
         let wall = (now - since).as_secs_f64() * workers as f64;
         let worked = busy.saturating_sub(before).as_secs_f64();
         if wall > 0.0 { (1.0 - worked / wall).clamp(0.0, 1.0) } else { 1.0 }
@@ -81,9 +81,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_knows_what_it_uses() {
-        let mut page = Page::default();
-        Process::default().write(&mut page);
+    fn process_metrics_report_resource_usage() {
+        let mut page = MetricsPage::default();
+        ProcessMetrics::default().write(&mut page);
         let text = page.finish();
         let value = |name: &str| -> f64 {
             let line = text.lines().find(|line| line.starts_with(&format!("{name} ")));

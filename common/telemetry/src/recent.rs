@@ -10,9 +10,9 @@ const WINDOW: Duration = Duration::from_secs(60);
 ///
 /// Readings are taken only during scrapes, so updating the value costs nothing extra.
 #[derive(Debug)]
-pub struct Recent<T>(Mutex<[(Instant, T); 2]>);
+pub struct RecentReadings<T>(Mutex<[(Instant, T); 2]>);
 
-impl<T: Clone> Recent<T> {
+impl<T: Clone> RecentReadings<T> {
     /// Stores `value` as the first reading, taken now.
     pub fn new(value: T) -> Self {
         let now = (Instant::now(), value);
@@ -21,7 +21,7 @@ impl<T: Clone> Recent<T> {
 
     /// Returns the metric's value from one to two minutes ago (or its initial value), with the time
     /// of that reading. Also stores the current `value`, at most once a minute.
-    pub fn earlier(&self, now: Instant, value: &T) -> (Instant, T) {
+    pub fn baseline(&self, now: Instant, value: &T) -> (Instant, T) {
         let mut readings = locks::lock(&self.0);
         let earlier = readings[0].clone();
         if now.duration_since(readings[1].0) >= WINDOW {
@@ -37,10 +37,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_compared_with_is_one_to_two_windows_old() {
-        let recent = Recent::new(0);
+    fn the_baseline_is_one_to_two_windows_old() {
+        let recent = RecentReadings::new(0);
         let begin = recent.0.lock().unwrap()[0].0;
-        let read = |seconds, value| recent.earlier(begin + Duration::from_secs(seconds), &value).1;
+        let read = |seconds, value| recent.baseline(begin + Duration::from_secs(seconds), &value).1;
         assert_eq!([read(1, 1), read(59, 59), read(60, 60)], [0, 0, 0]);
         assert_eq!([read(61, 61), read(119, 119), read(120, 120)], [0, 0, 0]);
         assert_eq!([read(121, 121), read(179, 179)], [60, 60]);

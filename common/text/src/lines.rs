@@ -107,7 +107,7 @@ impl<R: Read> Lines<R> {
     }
 
     /// The number of the line that was returned last, from 1.
-    pub fn number(&self) -> u64 {
+    pub fn line_number(&self) -> u64 {
         self.number
     }
 
@@ -178,10 +178,10 @@ impl<R: Read> Lines<R> {
 mod tests {
     use super::*;
 
-    /// Returns one byte per read, so that every character and line end is split.
-    struct Trickle<'a>(&'a [u8]);
+    /// Splits every character and line end across reads.
+    struct OneByteReader<'a>(&'a [u8]);
 
-    impl Read for Trickle<'_> {
+    impl Read for OneByteReader<'_> {
         fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
             self.0.read(&mut buffer[..1])
         }
@@ -191,14 +191,14 @@ mod tests {
         let (mut lines, mut all) = (Lines::new(reader, 100), Vec::new());
         while let Some(line) = lines.next_line().map_err(|error| error.to_string())? {
             all.push(line.to_owned());
-            assert_eq!(lines.number(), all.len() as u64);
+            assert_eq!(lines.line_number(), all.len() as u64);
         }
         Ok(all)
     }
 
     fn lines(bytes: &[u8]) -> Result<Vec<String>, String> {
         let lines = collect(bytes);
-        assert_eq!(lines, collect(Trickle(bytes)));
+        assert_eq!(lines, collect(OneByteReader(bytes)));
         lines
     }
 

@@ -64,8 +64,8 @@ impl Certificate {
                 .is_ok_and(|it| it.is_none_or(|it| it.value.any || it.value.client_auth)),
             fallback_host: common_name
                 .filter(|_| !has_dns_name)
-                .and_then(|name| text(name.attr_value())),
-            hosts: names.iter().filter_map(host).collect(),
+                .and_then(|name| decode_string(name.attr_value())),
+            hosts: names.iter().filter_map(host_from_san).collect(),
             public_key: parsed.public_key().raw.to_vec(),
         })
     }
@@ -75,7 +75,7 @@ impl Certificate {
     }
 }
 
-fn host(name: &GeneralName<'_>) -> Option<String> {
+fn host_from_san(name: &GeneralName<'_>) -> Option<String> {
     match *name {
         GeneralName::DNSName(name) => Some(name.to_ascii_lowercase()),
         GeneralName::IPAddress(bytes) => <[u8; 4]>::try_from(bytes)
@@ -90,16 +90,16 @@ fn host(name: &GeneralName<'_>) -> Option<String> {
 fn distinguished_name(name: &X509Name<'_>) -> Option<String> {
     let mut parts = Vec::new();
     for part in name.iter() {
-        parts.push(part.iter().map(attribute).collect::<Option<Vec<_>>>()?.join("+"));
+        parts.push(part.iter().map(format_attribute).collect::<Option<Vec<_>>>()?.join("+"));
     }
     parts.reverse();
     Some(parts.join(","))
 }
 
-fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
+fn format_attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     let oid = attribute.attr_type().to_id_string();
     let keyword = KEYWORDS.iter().find(|(known, _)| *known == oid).map(|(_, keyword)| *keyword);
-    if let Some((keyword, value)) = keyword.zip(text(attribute.attr_value())) {
+    if let Some((keyword, value)) = keyword.zip(decode_string(attribute.attr_value())) {
         return Some(format!("{keyword}={}", escape(&value)));
     }
     let der = attribute.attr_value().to_der_vec().ok()?;
@@ -107,7 +107,7 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     Some(format!("{}=#{hex}", keyword.unwrap_or(&oid)))
 }
 
-fn text(value: &Any<'_>) -> Option<String> {
+fn decode_string(value: &Any<'_>) -> Option<String> {
     match value.tag() {
         Tag::Utf8String | Tag::PrintableString | Tag::Ia5String | Tag::GeneralString => {
             String::from_utf8(value.data.to_vec()).ok()

@@ -30,22 +30,23 @@ struct Rejection {
     reason: String,
 }
 
-/// The trusted certificates.
 #[derive(Debug)]
-pub(crate) struct Trust {
+pub(crate) struct TrustedCertificates {
     pinned: Vec<CertificateDer<'static>>,
     /// The trusted certificates that may act as certificate authorities.
     roots: RootCertStore,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl Trust {
+impl TrustedCertificates {
     pub(crate) fn new(
         pinned: Vec<CertificateDer<'static>>,
         algorithms: WebPkiSupportedAlgorithms,
     ) -> Self {
         let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(pinned.iter().filter(|der| may_issue(der)).cloned());
+        roots.add_parsable_certificates(
+            pinned.iter().filter(|der| may_issue_certificates(der)).cloned(),
+        );
         Self { pinned, roots, algorithms }
     }
 
@@ -65,11 +66,13 @@ impl Trust {
                 Rejection { subject: parsed.subject.chars().take(256).collect(), reason };
             rustls::Error::from(CertificateError::Other(OtherError(Arc::new(rejection))))
         };
-        let end_entity = EndEntityCert::try_from(leaf).map_err(|error| reject(reason(&error)))?;
+        let end_entity =
+            EndEntityCert::try_from(leaf).map_err(|error| reject(rejection_reason(&error)))?;
         if self.pinned.iter().any(|it| **it == **leaf) && parsed.is_valid_at(now.as_secs()) {
             return Ok(());
         }
-        let issuers: Vec<_> = issuers.iter().filter(|der| may_issue(der)).cloned().collect();
+        let issuers: Vec<_> =
+            issuers.iter().filter(|der| may_issue_certificates(der)).cloned().collect();
         end_entity
             .verify_for_usage(
                 self.algorithms.all,
@@ -80,7 +83,7 @@ impl Trust {
                 None,
                 None,
             )
-            .map_err(|error| reject(reason(&error)))?;
+            .map_err(|error| reject(rejection_reason(&error)))?;
         match side {
             Side::Client if !parsed.signs_handshakes => {
                 Err(reject("its key usage lacks digitalSignature".into()))
@@ -93,7 +96,7 @@ impl Trust {
     }
 }
 
-fn may_issue(der: &[u8]) -> bool {
+fn may_issue_certificates(der: &[u8]) -> bool {
     Certificate::parse(der).is_some_and(|it| (it.is_ca || it.is_v1) && it.signs_certificates)
 }
 
@@ -114,7 +117,7 @@ impl ExtendedKeyUsageValidator for Side {
     }
 }
 
-fn reason(error: &Error) -> String {
+fn rejection_reason(error: &Error) -> String {
     let words = match error {
         Error::UnknownIssuer => {
             "its issuer is not in the trust store, or is not a CA with keyCertSign"
@@ -143,7 +146,7 @@ fn reason(error: &Error) -> String {
 }
 
 /// The message of an error. rustls would show a [`Rejection`] in its debug format.
-pub(crate) fn explain(error: &rustls::Error) -> String {
+pub(crate) fn error_message(error: &rustls::Error) -> String {
     match error {
         rustls::Error::InvalidCertificate(CertificateError::Other(rejection)) => {
             rejection.to_string()

@@ -17,7 +17,7 @@ use crate::{Certificate, Error, Properties, property};
 
 /// The key store and trust store as PEM, for libraries that set up TLS connections themselves.
 #[derive(Clone)]
-pub struct Pem {
+pub struct PemStores {
     /// The trusted certificates; `None` to trust the system's certificate authorities.
     pub trusted: Option<String>,
     /// The certificate chain and the unencrypted private key.
@@ -27,13 +27,13 @@ pub struct Pem {
 
 /// The properties and store contents from which a TLS [`Context`] is built.
 #[derive(PartialEq, Eq)]
-pub(crate) struct Inputs {
+pub(crate) struct ContextInputs {
     pub(crate) properties: Properties,
     key_store: Option<Source>,
     trust_store: Option<Source>,
 }
 
-impl Inputs {
+impl ContextInputs {
     pub(crate) fn read(properties: &Properties) -> Result<Self, Error> {
         Ok(Self {
             properties: properties.clone(),
@@ -50,42 +50,42 @@ pub(crate) enum Config {
 
 /// One immutable version of a TLS configuration.
 pub(crate) struct Context {
-    pub(crate) inputs: Inputs,
+    pub(crate) inputs: ContextInputs,
     pub(crate) config: Config,
-    pub(crate) pem: Pem,
+    pub(crate) pem: PemStores,
     pub(crate) chain: Vec<Certificate>,
     pub(crate) trusted: Vec<Certificate>,
 }
 
 impl Context {
-    pub(crate) fn new(side: Side, inputs: Inputs) -> Result<Self, Error> {
+    pub(crate) fn new(side: Side, inputs: ContextInputs) -> Result<Self, Error> {
         let properties = &inputs.properties;
-        let provider = provider(properties);
+        let provider = crypto_provider(properties);
         let verify_hostname = properties
             .get("ssl.endpoint.identification.algorithm")
             .is_none_or(|name| !name.trim().is_empty());
-        let mut pem = Pem { trusted: None, identity: None, verify_hostname };
+        let mut pem = PemStores { trusted: None, identity: None, verify_hostname };
         let (mut chain, mut trusted, mut key, mut verifier) = (Vec::new(), Vec::new(), None, None);
         if let Some(source) = &inputs.key_store {
             let identity = source.identity(properties)?;
-            chain = parse(source, &identity.chain)?;
+            chain = parse_certificates(source, &identity.chain)?;
             pem.identity =
                 Some((pem::encode_certificates(&identity.chain), pem::encode_key(&identity.key)));
             key = Some(certified_key(source, identity, &chain[0], &provider)?);
         }
         if let Some(source) = &inputs.trust_store {
             let certificates = source.certificates(properties)?;
-            trusted = parse(source, &certificates)?;
+            trusted = parse_certificates(source, &certificates)?;
             pem.trusted = Some(pem::encode_certificates(&certificates));
             verifier = Some(Verifier::new(certificates, &provider));
         }
         let config = match side {
-            Side::Server => server(properties, provider, key, verifier)?,
+            Side::Server => server_config(properties, provider, key, verifier)?,
             Side::Client => {
                 let mut verifier =
                     verifier.unwrap_or_else(|| Verifier::new(system_roots().clone(), &provider));
                 verifier.verify_hostname = verify_hostname;
-                client(properties, provider, key, verifier)?
+                client_config(properties, provider, key, verifier)?
             }
         };
         Ok(Self { inputs, config, pem, chain, trusted })
@@ -153,7 +153,10 @@ pub(crate) fn system_roots() -> &'static Certificates {
     ROOTS.get_or_init(|| rustls_native_certs::load_native_certs().certs)
 }
 
-fn parse(source: &Source, certificates: &Certificates) -> Result<Vec<Certificate>, Error> {
+fn parse_certificates(
+    source: &Source,
+    certificates: &Certificates,
+) -> Result<Vec<Certificate>, Error> {
     let parsed: Option<_> = certificates.iter().map(|der| Certificate::parse(der)).collect();
     parsed.ok_or_else(|| {
         Error::new(source.key, "a certificate is corrupt", "check it with openssl x509")
@@ -183,15 +186,15 @@ fn certified_key(
     Ok(CertifiedKey::new(identity.chain, key).into())
 }
 
-fn client(
+fn client_config(
     properties: &Properties,
     provider: Arc<CryptoProvider>,
     key: Option<SingleCertAndKey>,
     verifier: Verifier,
 ) -> Result<Config, Error> {
     let builder = ClientConfig::builder_with_provider(provider)
-        .with_protocol_versions(&versions(properties)?)
-        .map_err(no_cipher_suite)?
+        .with_protocol_versions(&protocol_versions(properties)?)
+        .map_err(no_cipher_suite_error)?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
     let mut config = match key {
@@ -202,7 +205,7 @@ fn client(
     Ok(Config::Client(Arc::new(config)))
 }
 
-fn server(
+fn server_config(
     properties: &Properties,
     provider: Arc<CryptoProvider>,
     key: Option<SingleCertAndKey>,
@@ -216,8 +219,8 @@ fn server(
         )
     })?;
     let builder = ServerConfig::builder_with_provider(provider)
-        .with_protocol_versions(&versions(properties)?)
-        .map_err(no_cipher_suite)?;
+        .with_protocol_versions(&protocol_versions(properties)?)
+        .map_err(no_cipher_suite_error)?;
     let builder = match (property(properties, "ssl.client.auth").unwrap_or("none"), verifier) {
         ("none", _) => builder.with_no_client_auth(),
         (mode, Some(mut verifier)) => {
@@ -241,7 +244,7 @@ fn server(
     Ok(Config::Server(Arc::new(config)))
 }
 
-fn provider(properties: &Properties) -> Arc<CryptoProvider> {
+fn crypto_provider(properties: &Properties) -> Arc<CryptoProvider> {
     let mut provider = rustls::crypto::aws_lc_rs::default_provider();
     if let Some(names) = property(properties, "ssl.cipher.suites") {
         provider.cipher_suites.retain(|suite| {
@@ -252,7 +255,7 @@ fn provider(properties: &Properties) -> Arc<CryptoProvider> {
     Arc::new(provider)
 }
 
-fn no_cipher_suite(_: rustls::Error) -> Error {
+fn no_cipher_suite_error(_: rustls::Error) -> Error {
     Error::new(
         "ssl.cipher.suites",
         "none is supported with the enabled TLS versions",
@@ -260,7 +263,9 @@ fn no_cipher_suite(_: rustls::Error) -> Error {
     )
 }
 
-fn versions(properties: &Properties) -> Result<Vec<&'static SupportedProtocolVersion>, Error> {
+fn protocol_versions(
+    properties: &Properties,
+) -> Result<Vec<&'static SupportedProtocolVersion>, Error> {
     let key = "ssl.enabled.protocols";
     let names = property(properties, key).unwrap_or("TLSv1.2,TLSv1.3").split(',');
     let versions: Vec<_> = names

@@ -9,10 +9,10 @@ use tokio::sync::watch;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use crate::chain::Side;
-use crate::context::{Config, Context, Inputs, system_roots};
+use crate::context::{Config, Context, ContextInputs, system_roots};
 use crate::stores::pem::encode_certificates;
 use crate::stream::{ReadAhead, Stream};
-use crate::{Certificate, Error, Pem, Properties, Trial};
+use crate::{Certificate, Error, PemStores, Properties, TestHandshake};
 
 /// The key store and trust store of an [`Acceptor`] or [`Connector`]. Clones share them.
 #[derive(Clone)]
@@ -23,7 +23,7 @@ pub struct Stores {
 
 impl Stores {
     fn open(side: Side, properties: &Properties) -> Result<Self, Error> {
-        let context = Context::new(side, Inputs::read(properties)?)?;
+        let context = Context::new(side, ContextInputs::read(properties)?)?;
         Ok(Self { side, current: watch::Sender::new(Arc::new(context)) })
     }
 
@@ -36,21 +36,21 @@ impl Stores {
         self.reconfigure(&self.context().inputs.properties)
     }
 
-    /// Like [`Stores::reload`], but first runs a test handshake ([`Trial`]). Keeps the current
+    /// Like [`Stores::reload`], but first runs a test handshake ([`TestHandshake`]). Keeps the current
     /// stores if the handshake works with them and fails with the new ones.
-    pub fn reload_after(&self, trial: Trial) -> Result<bool, Error> {
+    pub fn reload_if_handshake_works(&self, trial: TestHandshake) -> Result<bool, Error> {
         self.replace(&self.context().inputs.properties, Some(trial))
     }
 
     /// Runs a test handshake, which fails if a peer with the same stores would reject this server.
-    pub fn check(&self, trial: Trial) -> Result<(), Error> {
+    pub fn check_handshake(&self, trial: TestHandshake) -> Result<(), Error> {
         trial.run(&self.context())
     }
 
     /// Checks that these stores can replace `previous`. Returns an error if a test handshake
-    /// ([`Trial`]) works with `previous` but not with these stores.
-    pub fn check_replacement(&self, previous: &Self, trial: Trial) -> Result<(), Error> {
-        trial.compare(&previous.context(), &self.context())
+    /// ([`TestHandshake`]) works with `previous` but not with these stores.
+    pub fn check_replacement(&self, previous: &Self, trial: TestHandshake) -> Result<(), Error> {
+        trial.check_replacement(&previous.context(), &self.context())
     }
 
     /// Like [`Stores::reload`], but with new `ssl.*` properties.
@@ -58,8 +58,12 @@ impl Stores {
         self.replace(properties, None)
     }
 
-    fn replace(&self, properties: &Properties, trial: Option<Trial>) -> Result<bool, Error> {
-        let (inputs, current) = (Inputs::read(properties)?, self.context());
+    fn replace(
+        &self,
+        properties: &Properties,
+        trial: Option<TestHandshake>,
+    ) -> Result<bool, Error> {
+        let (inputs, current) = (ContextInputs::read(properties)?, self.context());
         if inputs == current.inputs {
             return Ok(false);
         }
@@ -69,7 +73,7 @@ impl Stores {
             next.check_hosts(&current)?;
         }
         if let Some(trial) = trial {
-            trial.compare(&current, &next)?;
+            trial.check_replacement(&current, &next)?;
         }
         self.current.send_replace(Arc::new(next));
         Ok(true)
@@ -139,7 +143,7 @@ impl Acceptor {
 
     /// Waits for the first byte and returns whether it starts a TLS handshake. Fails with `UnexpectedEof`
     /// for a port probe, which sends nothing.
-    pub async fn is_requested(socket: &TcpStream) -> io::Result<bool> {
+    pub async fn starts_with_handshake(socket: &TcpStream) -> io::Result<bool> {
         const HANDSHAKE_RECORD: u8 = 22;
         let mut first = [0];
         match socket.peek(&mut first).await {
@@ -151,13 +155,13 @@ impl Acceptor {
     /// Performs the handshake. The caller limits its duration. A rejected peer yields `InvalidData`.
     pub async fn accept(&self, socket: TcpStream) -> io::Result<Stream> {
         // Wait for the first byte, so that no TLS state is allocated for a peer that sends nothing.
-        let is_tls = Self::is_requested(&socket).await?;
+        let is_tls = Self::starts_with_handshake(&socket).await?;
         let Config::Server(config) = &self.0.context().config else {
             unreachable!("opened for a server")
         };
         match Box::pin(TlsAcceptor::from(config.clone()).accept(ReadAhead::new(socket))).await {
             Ok(stream) => Ok(Stream::encrypted(stream.into())),
-            Err(error) if is_tls => Err(io::Error::new(error.kind(), explain(&error))),
+            Err(error) if is_tls => Err(io::Error::new(error.kind(), error_message(&error))),
             Err(_) => {
                 Err(io::Error::new(io::ErrorKind::InvalidData, "the client does not use TLS"))
             }
@@ -178,12 +182,12 @@ impl Connector {
         &self.0
     }
 
-    pub fn pem(&self) -> Pem {
+    pub fn pem(&self) -> PemStores {
         self.0.context().pem.clone()
     }
 
     /// The trust store as PEM, or the system's authorities if there is none.
-    pub fn authorities(&self) -> String {
+    pub fn trusted_pem(&self) -> String {
         self.pem().trusted.unwrap_or_else(|| encode_certificates(system_roots()))
     }
 
@@ -198,13 +202,13 @@ impl Connector {
         let handshake =
             Box::pin(TlsConnector::from(config.clone()).connect(name, ReadAhead::new(socket)));
         let stream = handshake.await.map_err(|error| {
-            io::Error::new(error.kind(), format!("TLS handshake failed: {}", explain(&error)))
+            io::Error::new(error.kind(), format!("TLS handshake failed: {}", error_message(&error)))
         })?;
         Ok(Stream::encrypted(stream.into()))
     }
 }
 
-fn explain(error: &io::Error) -> String {
+fn error_message(error: &io::Error) -> String {
     let of_tls = error.get_ref().and_then(|it| it.downcast_ref());
-    of_tls.map_or_else(|| error.to_string(), crate::chain::explain)
+    of_tls.map_or_else(|| error.to_string(), crate::chain::error_message)
 }

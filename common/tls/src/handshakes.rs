@@ -17,7 +17,7 @@ use tokio::time::{Instant, Timeout, timeout, timeout_at};
 const GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// Tracks and limits the unauthenticated connections of one listener.
-pub struct Handshakes {
+pub struct HandshakeLimiter {
     capacity: usize,
     timeout: Duration,
     grace_period: Duration,
@@ -27,29 +27,29 @@ pub struct Handshakes {
 
 /// The unauthenticated connections, oldest first, each with its start time. Dropping an entry's
 /// sender evicts that connection.
-type Pending = BTreeMap<u64, (Instant, oneshot::Sender<()>)>;
+type PendingHandshakes = BTreeMap<u64, (Instant, oneshot::Sender<()>)>;
 
 #[derive(Default)]
 struct Shared {
-    pending: Mutex<Pending>,
+    pending: Mutex<PendingHandshakes>,
     released: Notify,
 }
 
 impl Shared {
-    fn pending(&self) -> MutexGuard<'_, Pending> {
+    fn pending(&self) -> MutexGuard<'_, PendingHandshakes> {
         locks::lock(&self.pending)
     }
 }
 
 /// The slot of one unauthenticated connection, released on drop. As a future, it completes when the
 /// connection must be closed.
-pub struct Handshake {
+pub struct HandshakeSlot {
     id: u64,
     end: Pin<Box<Timeout<oneshot::Receiver<()>>>>,
     shared: Arc<Shared>,
 }
 
-impl Handshakes {
+impl HandshakeLimiter {
     pub fn new(capacity: usize, timeout: Duration) -> Self {
         Self { capacity, timeout, grace_period: GRACE_PERIOD, next_id: 0, shared: Arc::default() }
     }
@@ -67,7 +67,7 @@ impl Handshakes {
         oldest.map(|it| it.remove()).is_some()
     }
 
-    pub async fn begin(&mut self) -> Handshake {
+    pub async fn begin(&mut self) -> HandshakeSlot {
         while let Some(oldest) = self.oldest_if_full() {
             if !self.evict_oldest() {
                 timeout_at(oldest + self.grace_period, self.shared.released.notified()).await.ok();
@@ -76,7 +76,7 @@ impl Handshakes {
         let (sender, evicted) = oneshot::channel();
         self.next_id += 1;
         self.shared.pending().insert(self.next_id, (Instant::now(), sender));
-        Handshake {
+        HandshakeSlot {
             id: self.next_id,
             end: Box::pin(timeout(self.timeout, evicted)),
             shared: self.shared.clone(),
@@ -89,7 +89,7 @@ impl Handshakes {
     }
 }
 
-impl Future for Handshake {
+impl Future for HandshakeSlot {
     type Output = io::Error;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Error> {
@@ -104,7 +104,7 @@ impl Future for Handshake {
     }
 }
 
-impl Drop for Handshake {
+impl Drop for HandshakeSlot {
     fn drop(&mut self) {
         self.shared.pending().remove(&self.id);
         self.shared.released.notify_one();

@@ -50,7 +50,7 @@ fn tls_config(ssl: &Properties) -> io::Result<TlsConfig> {
     });
     Ok(TlsConfig::builder()
         .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
-        .root_certs(RootCerts::new_with_certs(&certificates(&connector.authorities())))
+        .root_certs(RootCerts::new_with_certs(&certificates(&connector.trusted_pem())))
         .client_cert(identity.transpose().map_err(io::Error::other)?)
         .build())
 }

@@ -13,12 +13,12 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 const AUTHORITY_DAYS: u32 = 3650;
 
 /// A CA certificate and its private key, both as PEM.
-pub struct Authority {
+pub struct CertificateAuthority {
     pub certificate: String,
     pub key: String,
 }
 
-impl Authority {
+impl CertificateAuthority {
     /// Creates a CA that is valid for ten years.
     pub fn generate(name: &str) -> Result<Self, Error> {
         let key = KeyPair::generate()?;

@@ -22,12 +22,12 @@ mod verify;
 mod zookeeper;
 
 pub use certificate::Certificate;
-pub use context::Pem;
+pub use context::PemStores;
 pub use endpoint::{Acceptor, Connector, Stores};
 pub use error::Error;
-pub use handshakes::{Handshake, Handshakes};
+pub use handshakes::{HandshakeLimiter, HandshakeSlot};
 pub use stream::Stream;
-pub use trial::Trial;
+pub use trial::TestHandshake;
 pub use zookeeper::ZooKeeperSecurity;
 
 /// Settings by their Kafka names, without a listener prefix.

@@ -5,8 +5,8 @@ use authentication::MappingRules;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, Connection, ServerConnection};
 
-use crate::chain::{Side, explain};
-use crate::context::{Config, Context, Inputs};
+use crate::chain::{Side, error_message};
+use crate::context::{Config, Context, ContextInputs};
 use crate::{Error, property};
 
 /// The maximum number of round trips in a test handshake. TLS 1.2 needs two, and TLS 1.3 fewer.
@@ -15,12 +15,12 @@ const ROUND_TRIPS: usize = 3;
 /// The roles in which a test handshake checks a certificate: TLS client only, or both client and
 /// server. This depends on how the cluster uses the certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Trial {
+pub enum TestHandshake {
     Client,
     ClientAndServer,
 }
 
-impl Trial {
+impl TestHandshake {
     pub(crate) fn run(self, context: &Context) -> Result<(), Error> {
         let Some((chain, key)) = context.pem.identity.clone() else { return Ok(()) };
         let trusted = context.pem.trusted.clone().unwrap_or_default();
@@ -36,13 +36,13 @@ impl Trial {
                 ("ssl.endpoint.identification.algorithm", ""),
             ];
             properties.extend(loaded.map(|(key, value)| (key.to_owned(), value.to_owned())));
-            Context::new(side, Inputs::read(&properties)?).map(|it| it.config)
+            Context::new(side, ContextInputs::read(&properties)?).map(|it| it.config)
         };
         let client = config(Side::Client, if self == Self::Client { &chain } else { &trusted })?;
         handshake(client, config(Side::Server, &trusted)?).map_err(|error| {
             Error::new(
                 "ssl.keystore.location",
-                format!("a server with the same stores rejects this one: {}", explain(&error)),
+                format!("a server with the same stores rejects this one: {}", error_message(&error)),
                 "use a certificate for serverAuth and clientAuth whose issuer is in the trust store",
             )
         })
@@ -51,7 +51,7 @@ impl Trial {
     /// Returns an error if the test handshake works with `previous` but not with `next`. It may
     /// fail with both, because a cluster's servers may trust each other's certificates but not
     /// their own.
-    pub(crate) fn compare(self, previous: &Context, next: &Context) -> Result<(), Error> {
+    pub(crate) fn check_replacement(self, previous: &Context, next: &Context) -> Result<(), Error> {
         let keeps = |check: &dyn Fn(&Context) -> Result<(), Error>| match check(next) {
             Err(error) if check(previous).is_ok() => Err(error),
             _ => Ok(()),

@@ -15,12 +15,12 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
 
 use crate::Certificate;
-use crate::chain::{Side, Trust};
+use crate::chain::{Side, TrustedCertificates};
 use crate::stores::Certificates;
 
 #[derive(Debug)]
 pub(crate) struct Verifier {
-    trust: Trust,
+    trust: TrustedCertificates,
     subjects: Vec<DistinguishedName>,
     algorithms: WebPkiSupportedAlgorithms,
     pub(crate) verify_hostname: bool,
@@ -32,7 +32,7 @@ impl Verifier {
         let mut all = RootCertStore::empty();
         all.add_parsable_certificates(trusted.iter().cloned());
         Self {
-            trust: Trust::new(trusted, provider.signature_verification_algorithms),
+            trust: TrustedCertificates::new(trusted, provider.signature_verification_algorithms),
             subjects: all.subjects(),
             algorithms: provider.signature_verification_algorithms,
             verify_hostname: true,

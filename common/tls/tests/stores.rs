@@ -5,12 +5,12 @@ use std::time::Duration;
 use std::{fs, io};
 
 use tempfile::TempDir;
-use tls::{Acceptor, Connector, Handshakes, Properties, Trial};
+use tls::{Acceptor, Connector, HandshakeLimiter, Properties, TestHandshake};
 use tokio::net::{TcpListener, TcpStream};
 
-struct Files(TempDir);
+struct StoreFixtures(TempDir);
 
-impl Files {
+impl StoreFixtures {
     fn new(set: &str) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let script = include_str!("stores.sh");
@@ -73,8 +73,8 @@ async fn handshake(
 }
 
 #[tokio::test]
-async fn every_format_opens_and_yields_the_name_that_java_prints() {
-    let files = Files::new("formats");
+async fn every_store_format_opens_and_yields_the_same_subject_as_java() {
+    let files = StoreFixtures::new("formats");
     let [key, chain, ca] =
         ["key.pem", "leaf.crt", "ca.crt"].map(|it| files.text(it).replace('\n', " "));
     let inline = [
@@ -111,10 +111,10 @@ async fn every_format_opens_and_yields_the_name_that_java_prints() {
     }
     let pinned = files.properties("self-signed.jks", "self-signed.jks", &[]);
     assert_eq!(handshake(&pinned, &pinned, "localhost").await.unwrap().unwrap(), "CN=localhost");
-    errors_name_the_key(&files);
+    assert_errors_name_the_config_key(&files);
 }
 
-fn errors_name_the_key(files: &Files) {
+fn assert_errors_name_the_config_key(files: &StoreFixtures) {
     for (store, key) in [
         ("keytool.jks", "keystore.password"),
         ("keytool.jks", "key.password"),
@@ -147,7 +147,7 @@ fn errors_name_the_key(files: &Files) {
 
 #[tokio::test]
 async fn peers_are_verified() {
-    let files = Files::new("peers");
+    let files = StoreFixtures::new("peers");
     let no_hostname = [("endpoint.identification.algorithm", "")];
     for (store, trusted, host, is_trusted, is_host) in [
         ("plain.pem", "ca.crt", "localhost", true, true),
@@ -183,14 +183,14 @@ async fn peers_are_verified() {
 
 #[tokio::test]
 async fn a_new_handshake_evicts_the_oldest_stalled_one() {
-    let mut slots = Handshakes::new(2, Duration::from_secs(600));
+    let mut slots = HandshakeLimiter::new(2, Duration::from_secs(600));
     let (oldest, _second, _third) = (slots.begin().await, slots.begin().await, slots.begin().await);
     assert_eq!(oldest.await.to_string(), "too many handshakes are pending");
 }
 
 #[test]
 fn the_certificate_of_another_host_is_not_reloaded() {
-    let authority = tls::issue::Authority::generate("ca").unwrap();
+    let authority = tls::issue::CertificateAuthority::generate("ca").unwrap();
     let file = tempfile::NamedTempFile::new().unwrap();
     let install =
         |hosts: &[&str]| fs::write(&file, authority.issue("a", hosts, 1).unwrap()).unwrap();
@@ -213,7 +213,7 @@ fn the_certificate_of_another_host_is_not_reloaded() {
 
 #[tokio::test]
 async fn key_usages_are_checked_and_a_rejection_names_the_subject() {
-    let files = Files::new("usages");
+    let files = StoreFixtures::new("usages");
     for (store, trusted, reason) in [
         ("anyExtendedKeyUsage.pem", "ca.crt", None),
         ("by-keyCertSign.pem", "ca.crt", None),
@@ -237,16 +237,16 @@ async fn key_usages_are_checked_and_a_rejection_names_the_subject() {
 
 #[test]
 fn a_renewal_that_other_servers_would_reject_is_not_loaded() {
-    let files = Files::new("usages");
+    let files = StoreFixtures::new("usages");
     let install = |store| fs::copy(files.path(store), files.path("current")).unwrap();
     for (store, client_auth, trial, is_loaded) in [
-        ("anyExtendedKeyUsage.pem", "required", Trial::ClientAndServer, true),
-        ("serverAuth.pem", "none", Trial::ClientAndServer, true),
-        ("serverAuth.pem", "required", Trial::ClientAndServer, false),
-        ("serverAuth.pem", "required", Trial::Client, false),
-        ("clientAuth.pem", "required", Trial::Client, true),
-        ("clientAuth.pem", "required", Trial::ClientAndServer, false),
-        ("by-cRLSign.pem", "none", Trial::ClientAndServer, false),
+        ("anyExtendedKeyUsage.pem", "required", TestHandshake::ClientAndServer, true),
+        ("serverAuth.pem", "none", TestHandshake::ClientAndServer, true),
+        ("serverAuth.pem", "required", TestHandshake::ClientAndServer, false),
+        ("serverAuth.pem", "required", TestHandshake::Client, false),
+        ("clientAuth.pem", "required", TestHandshake::Client, true),
+        ("clientAuth.pem", "required", TestHandshake::ClientAndServer, false),
+        ("by-cRLSign.pem", "none", TestHandshake::ClientAndServer, false),
     ] {
         for version in ["TLSv1.2", "TLSv1.3"] {
             install("by-keyCertSign.pem");
@@ -255,33 +255,45 @@ fn a_renewal_that_other_servers_would_reject_is_not_loaded() {
                 Connector::new(&files.properties("current", "ca.crt", &changes)).unwrap();
             install(store);
             assert_eq!(
-                connector.stores().reload_after(trial).is_ok(),
+                connector.stores().reload_if_handshake_works(trial).is_ok(),
                 is_loaded,
                 "{store} {trial:?}"
             );
-            assert_eq!(connector.stores().check(trial), Ok(()));
+            assert_eq!(connector.stores().check_handshake(trial), Ok(()));
         }
     }
 }
 
 #[test]
-fn a_renewal_keeps_its_principal_its_host_and_the_trust_in_its_issuer() {
-    let files = Files::new("usages");
+fn a_renewal_must_keep_its_principal_host_and_trusted_issuer() {
+    let files = StoreFixtures::new("usages");
     let install = |store, name| fs::copy(files.path(store), files.path(name)).unwrap();
     let rules = ("principal.mapping.rules", "RULE:^CN=(.*)$/$1/");
     for (store, name, change, trial, reason) in [
-        ("plain.pem", "key", rules, Trial::ClientAndServer, Some("no rule matches")),
-        ("plain.pem", "key", (rules.0, "DEFAULT"), Trial::ClientAndServer, None),
-        ("node7.pem", "key", rules, Trial::ClientAndServer, Some("not valid for localhost")),
-        ("node7.pem", "key", ("allow.san.changes", "true"), Trial::ClientAndServer, None),
-        ("node7.pem", "key", rules, Trial::Client, None),
-        ("leaf.crt", "trust", ("client.auth", "none"), Trial::Client, Some("rejects this one")),
+        ("plain.pem", "key", rules, TestHandshake::ClientAndServer, Some("no rule matches")),
+        ("plain.pem", "key", (rules.0, "DEFAULT"), TestHandshake::ClientAndServer, None),
+        (
+            "node7.pem",
+            "key",
+            rules,
+            TestHandshake::ClientAndServer,
+            Some("not valid for localhost"),
+        ),
+        ("node7.pem", "key", ("allow.san.changes", "true"), TestHandshake::ClientAndServer, None),
+        ("node7.pem", "key", rules, TestHandshake::Client, None),
+        (
+            "leaf.crt",
+            "trust",
+            ("client.auth", "none"),
+            TestHandshake::Client,
+            Some("rejects this one"),
+        ),
     ] {
         install("by-keyCertSign.pem", "key");
         install("ca.crt", "trust");
         let connector = Connector::new(&files.properties("key", "trust", &[change])).unwrap();
         install(store, name);
-        match (connector.stores().reload_after(trial), reason) {
+        match (connector.stores().reload_if_handshake_works(trial), reason) {
             (Err(error), Some(reason)) => assert!(error.reason.contains(reason), "{error}"),
             (result, _) => assert_eq!((result, reason), (Ok(true), None), "{store} {change:?}"),
         }

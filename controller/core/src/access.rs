@@ -56,7 +56,7 @@ impl Default for AccessOptions {
 }
 
 /// A Kafka client whose request a broker forwards.
-pub(crate) struct Forwarded {
+pub(crate) struct ForwardedCaller {
     principal: Principal,
     address: IpAddr,
     client_id: String,
@@ -101,7 +101,7 @@ impl AccessControl {
         peer: Option<Peer>,
         commands: &[Command],
         forwarded: Option<ForwardedClient>,
-    ) -> Result<Option<Forwarded>, Status> {
+    ) -> Result<Option<ForwardedCaller>, Status> {
         if let Some(peer) = peer {
             if forwarded.is_some() && peer.role != Role::Broker {
                 return Err(self.deny(peer, "forward the principal of a client"));
@@ -119,7 +119,7 @@ impl AccessControl {
                 "the forwarded principal or address is malformed",
             ));
         };
-        Ok(Some(Forwarded {
+        Ok(Some(ForwardedCaller {
             principal,
             address,
             client_id,
@@ -137,11 +137,10 @@ impl AccessControl {
         Status::permission_denied(message)
     }
 
-    /// Authorizes the command of a client, and charges it to the client's quota.
-    pub(crate) fn admit(
+    pub(crate) fn authorize_and_charge(
         &self,
         image: &ClusterImage,
-        client: &mut Forwarded,
+        client: &mut ForwardedCaller,
         command: &Command,
     ) -> Result<(), ControlError> {
         if let Some(authorizer) = &self.options.authorizer {
@@ -152,7 +151,7 @@ impl AccessControl {
             };
             self.authorize(authorizer, image, client, required_action(image, command)?)?;
         }
-        self.charge(image, client, command)
+        self.charge_mutation_quota(image, client, command)
     }
 
     fn authorize(
@@ -179,10 +178,10 @@ impl AccessControl {
         }
     }
 
-    fn charge(
+    fn charge_mutation_quota(
         &self,
         image: &ClusterImage,
-        client: &mut Forwarded,
+        client: &mut ForwardedCaller,
         command: &Command,
     ) -> Result<(), ControlError> {
         let quota = resolve_quota(

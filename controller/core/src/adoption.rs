@@ -46,7 +46,7 @@ pub(crate) async fn import(
     peers: &Peers,
     epoch: ControllerEpoch,
 ) -> Result<(), CommitError> {
-    if let Err(reason) = defer_to_newest(adopted.end, peers).await {
+    if let Err(reason) = transfer_if_peer_is_newer(adopted.end, peers).await {
         sleep(RETRY_BACKOFF).await;
         return Err(CommitError::Unavailable(format!("cannot adopt Kafka's metadata: {reason}")));
     }
@@ -60,7 +60,7 @@ pub(crate) async fn import(
 
 /// Checks that no other controller has newer KRaft metadata. If one has, transfers leadership to it
 /// and returns an error.
-async fn defer_to_newest(own: LogEnd, peers: &Peers) -> Result<(), String> {
+async fn transfer_if_peer_is_newer(own: LogEnd, peers: &Peers) -> Result<(), String> {
     let mut newest = (own, peers.me);
     for (id, endpoint) in peers.members() {
         let reply = peers.probe(id, &endpoint).await;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use metadata::codec::{self, BATCH_OVERHEAD_BYTES};
-use metadata::control::{admit, confine};
+use metadata::control::{check_command_level, check_outcome_level};
 use metadata::features::{LATEST, Level};
 use metadata::{
     BATCH_BYTES_MAX, ClusterImage, Command, ControlError, ControllerEpoch, Offset, Outcome, Record,
@@ -80,13 +80,13 @@ impl Request {
     }
 
     /// Records that the caller supports the `janus.version` feature level only up to `sender`.
-    pub fn sent_by(self, sender: Level) -> Self {
+    pub fn with_sender_level(self, sender: Level) -> Self {
         Self { sender, ..self }
     }
 
     /// Sets the caller's name for the audit log. The request's changes are logged once committed,
     /// even if the caller has disconnected.
-    pub fn audited(self, requester: String) -> Self {
+    pub fn with_requester(self, requester: String) -> Self {
         Self { requester: Some(requester), ..self }
     }
 
@@ -100,12 +100,12 @@ impl Request {
     }
 
     /// Marks this request's command results so far as committed to the metadata store.
-    pub fn settle(&mut self) {
+    pub fn mark_committed(&mut self) {
         self.settled = self.outcomes.len();
     }
 
     /// The number of this request's commands that have an outcome but are not committed yet.
-    fn unsettled(&self) -> usize {
+    fn uncommitted_count(&self) -> usize {
         self.outcomes.len() - self.settled
     }
 
@@ -113,7 +113,7 @@ impl Request {
     pub fn finish(self, epoch: ControllerEpoch, offset: Offset) {
         let outcomes = self.outcomes;
         if let Some(requester) = &self.requester {
-            for line in crate::changes::lines(requester, &self.commands, &outcomes) {
+            for line in crate::changes::audit_lines(requester, &self.commands, &outcomes) {
                 tracing::info!(target: security::AUDIT_TARGET, "{line}");
             }
         }
@@ -173,7 +173,8 @@ impl Batch {
                     queue.push_front(request);
                     break 'full;
                 }
-                let (before, outcome) = within_level(&next, command, request.sender, &mut decide);
+                let (before, outcome) =
+                    decide_within_feature_level(&next, command, request.sender, &mut decide);
                 let mut outcome = outcome.and_then(reject_oversized_records);
                 let mut wanted = match &mut outcome {
                     Ok(records) if request.is_awaited() => records.clone(),
@@ -206,15 +207,18 @@ impl Batch {
 
 /// Computes a command's metadata records, and ensures that none needs a higher feature level than
 /// the finalized one.
-fn within_level(
+fn decide_within_feature_level(
     image: &ClusterImage,
     command: &Command,
     sender: Level,
     decide: impl FnOnce(&ClusterImage, &Command) -> (Vec<Record>, Outcome),
 ) -> (Vec<Record>, Outcome) {
-    let decided = admit(image, command, sender).and_then(|()| {
+    let decided = check_command_level(image, command, sender).and_then(|()| {
         let (before, outcome) = decide(image, command);
-        Ok((confine(image, Ok(before), sender)?, confine(image, outcome, sender)))
+        Ok((
+            check_outcome_level(image, Ok(before), sender)?,
+            check_outcome_level(image, outcome, sender),
+        ))
     });
     decided.unwrap_or_else(|error| (Vec::new(), Err(error)))
 }
@@ -266,12 +270,12 @@ fn apply(image: &mut ClusterImage, record: &Record) -> bool {
 /// commands.
 pub fn requeue(queue: &mut VecDeque<Request>, finished: Vec<Request>, reason: &str) -> usize {
     finished.into_iter().rev().for_each(|request| queue.push_front(request));
-    let count: usize = queue.iter().map(Request::unsettled).sum();
-    for request in queue.iter_mut().filter(|request| request.unsettled() > 0) {
+    let count: usize = queue.iter().map(Request::uncommitted_count).sum();
+    for request in queue.iter_mut().filter(|request| request.uncommitted_count() > 0) {
         request.outcomes.truncate(request.settled);
         if count == 1 {
             request.outcomes.push(Err(ControlError::InvalidRequest(reason.to_owned())));
-            request.settle();
+            request.mark_committed();
         }
     }
     if count == 1 { 0 } else { count }

@@ -42,7 +42,7 @@ impl BrokerPorts {
     pub(crate) fn track(&self, image: &ClusterImage) {
         if *self.brokers.borrow() != image.brokers {
             let before = self.brokers.send_replace(image.brokers.clone());
-            self.reached().retain(|(id, _)| {
+            self.lock_reachable_ports().retain(|(id, _)| {
                 before
                     .get(id)
                     .zip(image.brokers.get(id))
@@ -53,8 +53,8 @@ impl BrokerPorts {
 
     /// The addresses that must all refuse connections before the broker counts as dead. Empty if
     /// none was ever reachable, in which case only session expiry fences the broker.
-    pub(crate) fn to_probe(&self, broker: &Broker) -> Vec<String> {
-        let (addresses, reached) = (self.addresses(broker), self.reached());
+    pub(crate) fn addresses_to_probe(&self, broker: &Broker) -> Vec<String> {
+        let (addresses, reached) = (self.addresses(broker), self.lock_reachable_ports());
         let is_known = addresses.iter().any(|it| reached.contains(&(broker.id, it.clone())));
         if is_known { addresses } else { Vec::new() }
     }
@@ -67,14 +67,15 @@ impl BrokerPorts {
         let mut include_fenced = true;
         loop {
             let brokers = changes.borrow_and_update().clone();
-            self.reached().retain(|(id, address)| {
+            self.lock_reachable_ports().retain(|(id, address)| {
                 brokers.get(id).is_some_and(|it| self.addresses(it).contains(address))
             });
             let wanted = brokers.values().filter(|it| include_fenced || !it.fenced);
-            for broker in wanted.filter(|it| self.to_probe(it).is_empty()) {
+            for broker in wanted.filter(|it| self.addresses_to_probe(it).is_empty()) {
                 let ports = self.addresses(broker).into_iter().map(|it| (broker.id, it));
                 for port in ports.filter(|port| pending.insert(port.clone())) {
-                    attempts.spawn(async move { (probe::accepts(&port.1).await, port) });
+                    attempts
+                        .spawn(async move { (probe::accepts_connections(&port.1).await, port) });
                 }
             }
             include_fenced = loop {
@@ -83,7 +84,7 @@ impl BrokerPorts {
                     Some(ended) = attempts.join_next() => {
                         let Ok((accepted, port)) = ended else { continue };
                         pending.remove(&port);
-                        self.reached().extend(accepted.then_some(port));
+                        self.lock_reachable_ports().extend(accepted.then_some(port));
                     }
                     Ok(()) = changes.changed() => break true,
                     () = sleep(RETRY_BACKOFF) => break false,
@@ -111,7 +112,7 @@ impl BrokerPorts {
         self.listeners(&broker.listeners).iter().map(address).collect()
     }
 
-    fn reached(&self) -> MutexGuard<'_, BTreeSet<Port>> {
+    fn lock_reachable_ports(&self) -> MutexGuard<'_, BTreeSet<Port>> {
         locks::lock(&self.reached)
     }
 }

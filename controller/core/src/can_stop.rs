@@ -16,7 +16,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) async fn check(peers: Peers, allow_downtime: bool) -> Result<(), String> {
     let state = peers.quorum.state();
     let is_raft = state.mode == Some(Mode::Raft);
-    let others = peers.others();
+    let others = peers.other_voters();
     let voters = others.len() + 1;
     let queries: JoinSet<_> = others
         .into_iter()

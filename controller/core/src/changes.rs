@@ -21,7 +21,7 @@ const VALUE_CHARS_MAX: usize = 100;
 /// One change to write to the audit log. For example, `action` is "created topic", `name` is
 /// "orders" and `details` is ", partitions: 3".
 #[derive(Debug, PartialEq)]
-struct Change {
+struct AuditEntry {
     action: &'static str,
     name: String,
     details: String,
@@ -29,14 +29,18 @@ struct Change {
 }
 
 /// Returns the audit lines for one request. Commands that servers issue on their own produce none.
-pub(crate) fn lines(requester: &str, commands: &[Command], outcomes: &[Outcome]) -> Vec<String> {
+pub(crate) fn audit_lines(
+    requester: &str,
+    commands: &[Command],
+    outcomes: &[Outcome],
+) -> Vec<String> {
     let decided = commands.iter().zip(outcomes);
     let (mut lines, mut changes) = (Vec::new(), Vec::new());
     for (command, outcome) in decided {
         if let Ok(records @ [_, ..]) = outcome.as_deref() {
             changes.extend(describe(command, records));
             lines.extend(
-                access_changes(command)
+                access_audit_lines(command)
                     .iter()
                     .map(|it| format!("{requester} {}", it.escape_debug())),
             );
@@ -44,7 +48,7 @@ pub(crate) fn lines(requester: &str, commands: &[Command], outcomes: &[Outcome])
     }
     for changes in changes.chunk_by(|a, b| a.action == b.action) {
         if changes.len() <= LINES_MAX || !changes.iter().all(|it| it.is_harmless) {
-            lines.extend(changes.iter().map(|Change { action, name, details, .. }| {
+            lines.extend(changes.iter().map(|AuditEntry { action, name, details, .. }| {
                 format!("{requester} {action} {name}{details}")
             }));
             continue;
@@ -58,7 +62,7 @@ pub(crate) fn lines(requester: &str, commands: &[Command], outcomes: &[Outcome])
 
 /// Returns one audit line for each ACL, user or quota that a command changes. These lines are never
 /// summarized.
-fn access_changes(command: &Command) -> Vec<String> {
+fn access_audit_lines(command: &Command) -> Vec<String> {
     match command {
         Command::CreateAcls(acls) => acls.iter().map(|it| format!("created ACL {it}")).collect(),
         Command::DeleteAcls(acls) => acls.iter().map(|it| format!("deleted ACL {it}")).collect(),
@@ -77,7 +81,7 @@ fn access_changes(command: &Command) -> Vec<String> {
     }
 }
 
-fn describe(command: &Command, records: &[Record]) -> Option<Change> {
+fn describe(command: &Command, records: &[Record]) -> Option<AuditEntry> {
     let is_harmless = matches!(
         command,
         Command::CreateTopic(_)
@@ -86,7 +90,7 @@ fn describe(command: &Command, records: &[Record]) -> Option<Change> {
             | Command::ElectLeader { election: Election::Preferred, .. }
     );
     let change = |action, name: &str, details| {
-        Some(Change { action, name: name.escape_debug().to_string(), details, is_harmless })
+        Some(AuditEntry { action, name: name.escape_debug().to_string(), details, is_harmless })
     };
     match command {
         Command::CreateTopic(topic) => {
@@ -100,9 +104,11 @@ fn describe(command: &Command, records: &[Record]) -> Option<Change> {
         Command::CreatePartitions { topic, count, .. } => {
             change("added partitions to topic", topic, format!(", partitions: {count}"))
         }
-        Command::AlterConfigs(it) => {
-            change("changed the configuration of", &it.resource.to_string(), operations(it))
-        }
+        Command::AlterConfigs(it) => change(
+            "changed the configuration of",
+            &it.resource.to_string(),
+            describe_config_operations(it),
+        ),
         Command::ReassignPartition { partition, replicas: Some(replicas) } => change(
             "started reassigning partition",
             &partition.to_string(),
@@ -156,7 +162,7 @@ fn describe(command: &Command, records: &[Record]) -> Option<Change> {
     }
 }
 
-fn operations(request: &AlterConfigs) -> String {
+fn describe_config_operations(request: &AlterConfigs) -> String {
     let mut text = String::from(if request.replace { ", replacing it with" } else { ":" });
     for (index, (key, operation)) in request.operations.iter().take(KEYS_MAX).enumerate() {
         let (sign, value) = match operation {
@@ -198,7 +204,7 @@ mod tests {
 
     const REQUESTER: &str = "User:ANONYMOUS (admin at 127.0.0.1)";
 
-    fn create(name: &str) -> Command {
+    fn create_topic_command(name: &str) -> Command {
         Command::CreateTopic(CreateTopic {
             name: name.into(),
             id: Uuid::from_u128(name.len() as u128),
@@ -210,8 +216,8 @@ mod tests {
         })
     }
 
-    fn logged(commands: &[Command], outcomes: &[Outcome]) -> Vec<String> {
-        let lines = lines(REQUESTER, commands, outcomes);
+    fn logged_lines(commands: &[Command], outcomes: &[Outcome]) -> Vec<String> {
+        let lines = audit_lines(REQUESTER, commands, outcomes);
         lines.iter().map(|it| it.strip_prefix(REQUESTER).unwrap().trim().to_owned()).collect()
     }
 
@@ -234,8 +240,8 @@ mod tests {
         });
         let partition = TopicPartition::new("orders", 1);
         let commands = [
-            create("orders"),
-            create("prices"),
+            create_topic_command("orders"),
+            create_topic_command("prices"),
             Command::DeleteTopic { topic: TopicSelector::Id(Uuid::nil()) },
             alter.clone(),
             alter,
@@ -253,7 +259,7 @@ mod tests {
             changed(),
         ];
         assert_eq!(
-            logged(&commands, &outcomes),
+            logged_lines(&commands, &outcomes),
             [
                 "created topic orders, partitions: 0",
                 "deleted topic old",
@@ -272,17 +278,18 @@ mod tests {
             (0..15).map(|it| Ok(vec![Record::TopicRemoved(format!("t{it}").into())])),
         );
         assert_eq!(
-            logged(&commands, &outcomes),
+            logged_lines(&commands, &outcomes),
             Vec::from_iter((0..15).map(|it| format!("deleted topic t{it}")))
         );
     }
 
     #[test]
     fn many_changes_of_one_kind_share_a_line() {
-        let commands: Vec<Command> = (0..60).map(|it| create(&format!("t-{it}"))).collect();
+        let commands: Vec<Command> =
+            (0..60).map(|it| create_topic_command(&format!("t-{it}"))).collect();
         let outcomes: Vec<Outcome> = commands.iter().map(|_| Ok(vec![topic("any")])).collect();
-        assert_eq!(logged(&commands, &outcomes), ["created topic t-0, t-1, t-2 and 57 more"]);
-        assert_eq!(logged(&commands[..10], &outcomes[..10]).len(), 10);
+        assert_eq!(logged_lines(&commands, &outcomes), ["created topic t-0, t-1, t-2 and 57 more"]);
+        assert_eq!(logged_lines(&commands[..10], &outcomes[..10]).len(), 10);
     }
 
     #[test]
@@ -298,7 +305,7 @@ mod tests {
         });
         let outcome = decide(&Defaults::default(), &ClusterImage::default(), &alter);
         assert!(outcome.is_err(), "the value is no number");
-        let lines = logged(&[alter], &[Ok(vec![topic("any")])]);
+        let lines = logged_lines(&[alter], &[Ok(vec![topic("any")])]);
         assert!(lines.iter().all(|line| !line.contains('\n')), "{lines:?}");
     }
 }

@@ -25,14 +25,14 @@ use metadata::{
 use crate::access::AccessOptions;
 use crate::batch::Request;
 use crate::broker_ports::BrokerPorts;
-use crate::features::Bootstrap;
-use crate::healing::Healing;
+use crate::features::FeatureBootstrap;
+use crate::healing::SharedHealer;
 use crate::heartbeat::Heartbeats;
 use crate::identity::StoreGuard;
 use crate::metrics::Metrics;
 use crate::switch::Progress;
-use crate::term::{StepDown, Term};
-use crate::watch::{Connections, Publication, Snapshot};
+use crate::term::{StepDownReason, Term};
+use crate::watch::{Connections, MetadataPublisher, Snapshot};
 
 /// The backoff before reloading a store that was unavailable.
 const RELOAD_DELAY: Duration = Duration::from_millis(200);
@@ -60,7 +60,7 @@ pub struct Options {
     pub probe_on_takeover: bool,
     /// The settings of automatic preferred leader elections, or `None` if
     /// `auto.leader.rebalance.enable` is false.
-    pub balance: Option<Balance>,
+    pub balance: Option<LeaderBalanceOptions>,
     /// How often to retry elections for leaderless partitions
     /// (`unclean.leader.election.interval.ms`).
     pub leaderless_interval: Duration,
@@ -73,7 +73,7 @@ pub struct Options {
 
 /// The settings of periodic preferred leader elections.
 #[derive(Clone, Copy, Debug)]
-pub struct Balance {
+pub struct LeaderBalanceOptions {
     /// The time between imbalance checks (`leader.imbalance.check.interval.seconds`).
     pub interval: Duration,
     /// The imbalance that triggers elections (`leader.imbalance.per.broker.percentage`).
@@ -85,7 +85,7 @@ pub struct Balance {
 #[error(
     "the metadata store belongs to cluster {found}, this controller was formatted for {expected}"
 )]
-pub struct ForeignStore {
+pub struct ClusterIdMismatch {
     found: String,
     expected: String,
 }
@@ -93,7 +93,7 @@ pub struct ForeignStore {
 /// The task that runs the active controller whenever this process is elected.
 pub struct Driver {
     pub options: Options,
-    pub bootstrap: Bootstrap,
+    pub bootstrap: FeatureBootstrap,
     pub store: Arc<dyn MetadataStore>,
     pub requests: mpsc::Receiver<Request>,
     /// Requests triggered by broker heartbeats, which are processed before all others.
@@ -102,9 +102,9 @@ pub struct Driver {
     /// znodes.
     pub live: watch::Receiver<BTreeSet<BrokerId>>,
     pub heartbeats: Arc<Heartbeats>,
-    pub healing: Arc<Healing>,
+    pub healing: Arc<SharedHealer>,
     pub connections: Connections,
-    pub publication: Arc<Publication>,
+    pub publication: Arc<MetadataPublisher>,
     pub store_guard: Arc<StoreGuard>,
     pub ports: Arc<BrokerPorts>,
     pub metrics: Arc<Metrics>,
@@ -115,28 +115,28 @@ pub struct Driver {
 impl Driver {
     /// Acts as the active controller each time this controller is elected. Returns when the
     /// metadata store or all request senders are dropped. Cancellation safe.
-    pub async fn run(mut self) -> Result<(), ForeignStore> {
+    pub async fn run(mut self) -> Result<(), ClusterIdMismatch> {
         let mut leadership = self.store.leadership();
         let mut fenced = None;
-        while let Some(epoch) = self.elected(&mut leadership, fenced).await {
+        while let Some(epoch) = self.wait_until_elected(&mut leadership, fenced).await {
             info!("Elected as the active controller in epoch {epoch}");
             record(Event::Elected { epoch: epoch.into() });
             self.metrics.elections.increment();
-            let ended = self.lead_when_admitted(epoch, &mut leadership).await;
+            let ended = self.lead_when_store_is_consistent(epoch, &mut leadership).await;
             record(Event::Resigned { epoch: epoch.into() });
             match ended {
-                StepDown::Left(mode) => {
+                StepDownReason::Left(mode) => {
                     info!("Resigned: the cluster switched to {} mode", mode.serves.mode());
                     fenced = Some(epoch);
                 }
-                StepDown::Lost | StepDown::Rejected(_) => {
+                StepDownReason::Lost | StepDownReason::Rejected(_) => {
                     info!("Resigned: lost leadership of epoch {epoch}")
                 }
-                StepDown::Store(error @ CommitError::Fenced { .. }) => {
+                StepDownReason::Store(error @ CommitError::Fenced { .. }) => {
                     info!("Resigned: {error}");
                     fenced = Some(epoch);
                 }
-                StepDown::Store(
+                StepDownReason::Store(
                     error @ (CommitError::Unavailable(_) | CommitError::Refused(_)),
                 ) => {
                     warn!(
@@ -144,8 +144,8 @@ impl Driver {
                     );
                     sleep(RELOAD_DELAY).await;
                 }
-                StepDown::Foreign(error) => return Err(error),
-                StepDown::Shutdown => break,
+                StepDownReason::Foreign(error) => return Err(error),
+                StepDownReason::Shutdown => break,
             }
         }
         Ok(())
@@ -154,7 +154,7 @@ impl Driver {
     /// Waits until this controller is elected in an epoch other than `fenced`, in which it can no
     /// longer write. Requests that arrive meanwhile are dropped, which signals to their senders
     /// that this controller is not active.
-    async fn elected(
+    async fn wait_until_elected(
         &mut self,
         leadership: &mut watch::Receiver<Leadership>,
         fenced: Option<ControllerEpoch>,
@@ -181,30 +181,30 @@ impl Driver {
     /// Acts as the active controller in `epoch`. If the metadata store is inconsistent with
     /// metadata that servers have seen before, this controller keeps the leadership but serves no
     /// requests. Resigning could elect a controller that has not detected the inconsistency.
-    async fn lead_when_admitted(
+    async fn lead_when_store_is_consistent(
         &mut self,
         epoch: ControllerEpoch,
         leadership: &mut watch::Receiver<Leadership>,
-    ) -> StepDown {
+    ) -> StepDownReason {
         let mut backoff = RECHECK_BACKOFF;
         loop {
             let ended = self.lead(epoch, leadership).await;
             if self.publication.current().is_some() {
                 backoff = RECHECK_BACKOFF;
             }
-            if !matches!(ended, StepDown::Rejected(_)) {
-                self.store_guard.advance();
+            if !matches!(ended, StepDownReason::Rejected(_)) {
+                self.store_guard.advance_checkpoint();
             }
-            self.publication.withdraw();
-            let StepDown::Rejected(conflict) = &ended else { return ended };
+            self.publication.end_streams();
+            let StepDownReason::Rejected(conflict) = &ended else { return ended };
             // Report that the metadata store is inconsistent only if a retry finds it so again. The
             // first failed check may only mean that this controller has just lost its leadership.
             if backoff > RECHECK_BACKOFF {
-                self.store_guard.halt(conflict);
+                self.store_guard.report_rejected_store(conflict);
             }
             match timeout(backoff, leadership.changed()).await {
                 Ok(Ok(())) => return ended,
-                Ok(Err(_)) => return StepDown::Shutdown,
+                Ok(Err(_)) => return StepDownReason::Shutdown,
                 Err(_) => backoff = (backoff * 2).min(RECHECK_BACKOFF_MAX),
             }
         }
@@ -215,7 +215,7 @@ impl Driver {
     /// brokers have logs.
     async fn load(&self, epoch: ControllerEpoch) -> Result<(Offset, ClusterImage), CommitError> {
         let (offset, image) = self.store.load().await?;
-        if let Bootstrap { peers: Some(peers), adopted: Some(adopted) } = &self.bootstrap
+        if let FeatureBootstrap { peers: Some(peers), adopted: Some(adopted) } = &self.bootstrap
             && image.cluster_id.is_none()
             && epoch.generation == FIRST_GENERATION
         {
@@ -229,37 +229,40 @@ impl Driver {
         &mut self,
         epoch: ControllerEpoch,
         leadership: &mut watch::Receiver<Leadership>,
-    ) -> StepDown {
+    ) -> StepDownReason {
         let started = Instant::now();
         let loaded = tokio::select! {
             loaded = self.load(epoch) => loaded,
             changed = leadership.changed() => {
                 leadership.mark_changed();
-                return changed.map_or(StepDown::Shutdown, |()| StepDown::Lost);
+                return changed.map_or(StepDownReason::Shutdown, |()| StepDownReason::Lost);
             }
         };
         if let Some(conflict) = self.store.conflict() {
-            return StepDown::Rejected(conflict);
+            return StepDownReason::Rejected(conflict);
         }
         let (offset, image) = match loaded {
             Ok((offset, image)) => (offset, Arc::new(image)),
             Err(CommitError::Fenced { current, .. }) if current < epoch => {
-                return StepDown::Rejected(lacks_generation(epoch));
+                return StepDownReason::Rejected(missing_generation_conflict(epoch));
             }
             Err(error) => return error.into(),
         };
         if let Some(found) = image.cluster_id.as_ref().filter(|it| ***it != self.options.cluster_id)
         {
             let expected = self.options.cluster_id.clone();
-            return StepDown::Foreign(ForeignStore { found: found.to_string(), expected });
+            return StepDownReason::Foreign(ClusterIdMismatch {
+                found: found.to_string(),
+                expected,
+            });
         }
         let start = TermStart { epoch, nonce: Uuid::new_v4(), offset, fingerprint: digest(&image) };
         let loaded = Snapshot { epoch, offset, image: image.clone() };
-        if let Err(conflict) = self.store_guard.admit(&loaded, start) {
-            return StepDown::Rejected(conflict);
+        if let Err(conflict) = self.store_guard.check_loaded_store(&loaded, start) {
+            return StepDownReason::Rejected(conflict);
         }
         for (offset, image) in self.store.recent() {
-            self.publication.remember(Snapshot { epoch, offset, image: Arc::new(image) });
+            self.publication.cache_image(Snapshot { epoch, offset, image: Arc::new(image) });
         }
         info!(
             "Loaded {} topics, {} partitions and {} brokers at offset {offset} in {} ms",
@@ -314,15 +317,16 @@ impl Driver {
         self.options.fence_on_process_death
             && !old.fenced
             && old.incarnation != new.incarnation
-            && self.connections.streams(old.id, old.epoch).is_none_or(|streams| streams == 0)
+            && self.connections.stream_count(old.id, old.epoch).is_none_or(|streams| streams == 0)
             && addresses(&old.listeners) == addresses(&new.listeners)
     }
 }
 
 /// The error for a metadata store that is missing the metadata that a mode switch or a recovery
 /// should have copied into it.
-fn lacks_generation(epoch: ControllerEpoch) -> Conflict {
-    ConflictKind::Empty.because(format!("it has no metadata of generation {}", epoch.generation))
+fn missing_generation_conflict(epoch: ControllerEpoch) -> Conflict {
+    ConflictKind::Empty
+        .with_detail(format!("it has no metadata of generation {}", epoch.generation))
 }
 
 /// Warns if the cluster's `min.insync.replicas` differs from the value in this controller's

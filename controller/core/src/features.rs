@@ -13,7 +13,7 @@ use mutants::Mutant;
 use tracing::info;
 
 use metadata::adopted::AdoptedMetadata;
-use metadata::control::{Report, Server, UpdateFeatures};
+use metadata::control::{Server, SupportedLevelReport, UpdateFeatures};
 use metadata::features::{Build, INITIAL, JANUS_VERSION, Level, Levels, TABLE, level_of};
 use metadata::{ClusterImage, Command, ControllerId, Uuid};
 
@@ -26,20 +26,20 @@ pub(crate) fn to_wire(build: &Build) -> grpc::Build {
 
 pub(crate) fn from_wire(build: Option<grpc::Build>) -> Build {
     let grpc::Build { id, max_level } = build.unwrap_or_default();
-    Build::reported(&id, max_level)
+    Build::from_report(&id, max_level)
 }
 
-/// Chooses the feature levels of a new cluster. `Bootstrap::default()` consults no other
+/// Chooses the feature levels of a new cluster. `FeatureBootstrap::default()` consults no other
 /// controller.
 #[derive(Default)]
-pub struct Bootstrap {
+pub struct FeatureBootstrap {
     pub(crate) peers: Option<Peers>,
     /// The metadata to import into an empty store, if the cluster was migrated from KRaft with
     /// `janus adopt`.
     pub(crate) adopted: Option<AdoptedMetadata>,
 }
 
-impl Bootstrap {
+impl FeatureBootstrap {
     /// Builds the command that sets a new cluster's feature levels. It chooses the highest levels
     /// that all responding controllers support, up to the limits in `pinned`.
     pub(crate) async fn command(&self, build: &Build, pinned: &Levels) -> Command {
@@ -59,7 +59,7 @@ impl Bootstrap {
 }
 
 /// The release and supported feature levels that each server has reported to this controller.
-pub(crate) struct Builds {
+pub(crate) struct ServerBuilds {
     pub(crate) own: Build,
     /// The highest `janus.version` at which this controller would start a new cluster.
     pub(crate) bootstrap_level: Level,
@@ -68,7 +68,7 @@ pub(crate) struct Builds {
     reported: Mutex<BTreeMap<Server, (Uuid, Build)>>,
 }
 
-impl Builds {
+impl ServerBuilds {
     pub(crate) fn new(own: Build, pinned: &Levels, peers: Peers) -> Self {
         let bootstrap_level = level_of(&TABLE.bootstrap(own.max_level, pinned), JANUS_VERSION);
         Self { own, bootstrap_level, peers, reported: Mutex::default() }
@@ -97,26 +97,29 @@ impl Builds {
     /// report, because it may restart with a different release.
     ///
     /// Controllers are queried directly, because they take part in the quorum before they register.
-    pub(crate) async fn reports(
+    pub(crate) async fn supported_levels(
         &self,
         image: &ClusterImage,
         connections: &Connections,
-    ) -> BTreeMap<Server, Option<Report>> {
+    ) -> BTreeMap<Server, Option<SupportedLevelReport>> {
         let mut endpoints: BTreeMap<ControllerId, String> =
             image.controllers.values().map(|it| (it.id, it.endpoint.clone())).collect();
         endpoints.extend(self.peers.members());
         let probes = endpoints.iter().map(|(id, endpoint)| async move {
             let server = Server::Controller(*id);
             let incarnation = server.incarnation(image);
-            let build = self.of_controller(*id, endpoint).await;
-            (server, build.map(|build| Report { incarnation, max_level: build.max_level }))
+            let build = self.fetch_controller_build(*id, endpoint).await;
+            (
+                server,
+                build.map(|build| SupportedLevelReport { incarnation, max_level: build.max_level }),
+            )
         });
         let mut reports: BTreeMap<_, _> = join_all(probes).await.into_iter().collect();
         let reported = self.lock();
         for broker in image.brokers.values().filter(|it| connections.is_connected(it.id, it.epoch))
         {
             let server = Server::Broker(broker.id);
-            let report = reported.get(&server).map(|(incarnation, build)| Report {
+            let report = reported.get(&server).map(|(incarnation, build)| SupportedLevelReport {
                 incarnation: Some(*incarnation),
                 max_level: build.max_level,
             });
@@ -127,7 +130,11 @@ impl Builds {
 
     /// Asks a controller for its release and supported feature levels. `None` if it does not
     /// respond.
-    pub(crate) async fn of_controller(&self, id: ControllerId, endpoint: &str) -> Option<Build> {
+    pub(crate) async fn fetch_controller_build(
+        &self,
+        id: ControllerId,
+        endpoint: &str,
+    ) -> Option<Build> {
         if id == self.peers.me {
             return Some(self.own.clone());
         }

@@ -28,27 +28,27 @@ const DEADLINE: Duration = Duration::from_secs(2);
 /// of the active controller.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(crate) struct Handover {
+pub(crate) struct LeadershipHandover {
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) peers: Peers,
 }
 
-impl Handover {
+impl LeadershipHandover {
     /// Transfers leadership before a shutdown. Does nothing on a standby or the only controller.
-    pub(crate) async fn leave(&self) {
-        if self.leads() && !self.peers.others().is_empty() {
+    pub(crate) async fn transfer_before_shutdown(&self) {
+        if self.is_leader() && !self.peers.other_voters().is_empty() {
             self.transfer(None).await;
         }
     }
 
     /// Transfers leadership whenever this controller receives no heartbeats and brokers can reach
     /// another controller. Never returns. Cancellation safe.
-    pub(crate) async fn follow(&self, heartbeats: &Heartbeats) -> ! {
+    pub(crate) async fn transfer_when_isolated(&self, heartbeats: &Heartbeats) -> ! {
         loop {
-            heartbeats.all_silent().await;
-            if self.leads()
+            heartbeats.wait_until_all_silent().await;
+            if self.is_leader()
                 && !mutants::active(Mutant::ControlWithoutBrokers)
-                && let Some(successor) = self.sought_by_brokers().await
+                && let Some(successor) = self.peer_contacted_by_brokers().await
             {
                 warn!(
                     "No broker heartbeats received; transferring leadership to controller {successor}"
@@ -58,15 +58,15 @@ impl Handover {
         }
     }
 
-    fn leads(&self) -> bool {
+    fn is_leader(&self) -> bool {
         self.leadership.borrow().leader == Some(self.peers.me)
     }
 
     /// Finds another controller that brokers have recently contacted in search of the active
     /// controller, which shows that they can reach it.
-    async fn sought_by_brokers(&self) -> Option<ControllerId> {
+    async fn peer_contacted_by_brokers(&self) -> Option<ControllerId> {
         let mut queries = JoinSet::new();
-        for id in self.peers.others() {
+        for id in self.peers.other_voters() {
             let peers = self.peers.clone();
             queries.spawn(async move {
                 let mut client = peers.connect(id).await.ok()?;

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use metadata::{BrokerId, ClusterImage, Offset};
 
-use crate::liveness::{Beat, BrokerProgress, HeartbeatAction, Sessions};
+use crate::liveness::{BrokerProgress, Heartbeat, HeartbeatAction, Sessions};
 
 /// Tracks broker heartbeat sessions for concurrent tasks. It wraps [`Sessions`] with a clock and a
 /// lock, which is only held briefly.
@@ -48,12 +48,12 @@ impl Heartbeats {
 
     /// The brokers that have an unexpired heartbeat session and, in ZooKeeper mode, an ephemeral
     /// znode.
-    pub fn live(&self) -> watch::Receiver<BTreeSet<BrokerId>> {
+    pub fn live_brokers(&self) -> watch::Receiver<BTreeSet<BrokerId>> {
         self.live.subscribe()
     }
 
     /// Updates the set of live brokers whenever their ephemeral znodes change. Never returns.
-    pub async fn follow(&self) -> ! {
+    pub async fn watch_lease_holders(&self) -> ! {
         let mut lease_holders = self.lease_holders.clone();
         while lease_holders.changed().await.is_ok() {
             self.publish(&self.lock());
@@ -63,18 +63,18 @@ impl Heartbeats {
 
     /// Starts a new heartbeat session for every unfenced broker in `image`. Called when this
     /// controller becomes active.
-    pub fn begin(&self, image: &ClusterImage, offset: Offset) {
+    pub fn start_sessions(&self, image: &ClusterImage, offset: Offset) {
         let mut sessions = self.lock();
-        sessions.begin(image, offset, self.now_ms());
+        sessions.start_sessions(image, offset, self.now_ms());
         self.publish(&sessions);
     }
 
     /// Renews a broker's session on a heartbeat. `offset` is that of the metadata image against
-    /// which its broker epoch was checked. See [`Sessions::beat`] for the result.
-    pub fn beat(&self, beat: &Beat, offset: Offset) -> Option<u64> {
+    /// which its broker epoch was checked. See [`Sessions::record_heartbeat`] for the result.
+    pub fn record_heartbeat(&self, beat: &Heartbeat, offset: Offset) -> Option<u64> {
         let mut sessions = self.lock();
         let was_exempt = !sessions.requires_store_lease(beat.id);
-        let revived = sessions.beat(beat, offset, self.now_ms());
+        let revived = sessions.record_heartbeat(beat, offset, self.now_ms());
         if was_exempt || !self.live.borrow().contains(&beat.id) {
             self.publish(&sessions);
         }
@@ -82,14 +82,14 @@ impl Heartbeats {
     }
 
     /// Stops delaying the heartbeat responses of a broker that returned after its session expired.
-    /// Call it once any fencing caused by that expiry is committed. See [`Sessions::decided`].
-    pub fn decided(&self, id: BrokerId, revival: u64) {
-        self.lock().decided(id, revival);
+    /// Call it once any fencing caused by that expiry is committed. See [`Sessions::release_held_responses`].
+    pub fn release_held_responses(&self, id: BrokerId, revival: u64) {
+        self.lock().release_held_responses(id, revival);
     }
 
     /// Why a broker is not in the live set.
-    pub fn failure(&self, id: BrokerId) -> BrokerFailure {
-        let silent_ms = self.lock().expired_silence_ms(id, self.now_ms());
+    pub fn failure_cause(&self, id: BrokerId) -> BrokerFailure {
+        let silent_ms = self.lock().expired_heartbeat_age_ms(id, self.now_ms());
         let lacks_znode = self.lease_holders.borrow().as_ref().is_some_and(|it| !it.contains(&id));
         match silent_ms {
             Some(silent_ms) => BrokerFailure::SessionExpired { silent_ms },
@@ -113,7 +113,7 @@ impl Heartbeats {
 
     /// Completes when a broker's session expires and no other broker's heartbeats arrive either.
     /// This suggests that this controller is partitioned from the brokers.
-    pub async fn all_silent(&self) {
+    pub async fn wait_until_all_silent(&self) {
         self.all_silent.notified().await;
     }
 
@@ -123,31 +123,31 @@ impl Heartbeats {
         Some(self.started + Duration::from_millis(expiry_ms))
     }
 
-    pub fn progress(&self) -> Vec<BrokerProgress> {
-        self.lock().progress(self.now_ms())
+    pub fn broker_progress(&self) -> Vec<BrokerProgress> {
+        self.lock().broker_progress(self.now_ms())
     }
 
     pub fn is_caught_up(&self, id: BrokerId) -> bool {
         self.lock().is_caught_up(id)
     }
 
-    pub fn action(
+    pub fn required_action(
         &self,
-        beat: &Beat,
+        beat: &Heartbeat,
         image: &ClusterImage,
         live: &BTreeSet<BrokerId>,
     ) -> HeartbeatAction {
-        self.lock().action(beat, image, live)
+        self.lock().required_action(beat, image, live)
     }
 
     /// Records that controlled shutdown moved the broker's partition leaderships at metadata offset
     /// `offset`.
-    pub fn shutdown_began(&self, id: BrokerId, broker_epoch: i64, offset: Offset) {
-        self.lock().shutdown_began(id, broker_epoch, offset);
+    pub fn record_controlled_shutdown(&self, id: BrokerId, broker_epoch: i64, offset: Offset) {
+        self.lock().record_controlled_shutdown(id, broker_epoch, offset);
     }
 
     fn publish(&self, sessions: &Sessions) {
-        let mut live = sessions.live();
+        let mut live = sessions.live_brokers();
         if let Some(lease_holders) = &*self.lease_holders.borrow() {
             live.retain(|id| lease_holders.contains(id) || !sessions.requires_store_lease(*id));
         }

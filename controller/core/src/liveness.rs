@@ -21,7 +21,7 @@ const STALL_MS: u64 = 250;
 
 /// The fields of a heartbeat that affect liveness.
 #[derive(Clone, Copy, Debug)]
-pub struct Beat {
+pub struct Heartbeat {
     pub id: BrokerId,
     pub broker_epoch: i64,
     /// The offset of the newest metadata image that the broker has applied. `None` if an earlier
@@ -101,7 +101,7 @@ impl Sessions {
     }
 
     /// Starts a new session for every unfenced broker in the image, when a controller takes over.
-    pub fn begin(&mut self, image: &ClusterImage, offset: Offset, now_ms: u64) {
+    pub fn start_sessions(&mut self, image: &ClusterImage, offset: Offset, now_ms: u64) {
         self.has_switched = image.mode.as_ref().is_some_and(|it| it.generation > FIRST_GENERATION);
         self.sessions = image
             .brokers
@@ -109,12 +109,15 @@ impl Sessions {
             .filter(|broker| !broker.fenced)
             .map(|broker| {
                 let shutdown_at = broker.in_controlled_shutdown.then_some(offset);
-                (broker.id, Session { shutdown_at, ..self.open(broker.epoch, offset, now_ms) })
+                (
+                    broker.id,
+                    Session { shutdown_at, ..self.new_session(broker.epoch, offset, now_ms) },
+                )
             })
             .collect();
     }
 
-    fn open(&self, broker_epoch: i64, registered_at: Offset, now_ms: u64) -> Session {
+    fn new_session(&self, broker_epoch: i64, registered_at: Offset, now_ms: u64) -> Session {
         Session {
             broker_epoch,
             last_heartbeat_ms: now_ms,
@@ -135,12 +138,17 @@ impl Sessions {
     ///
     /// If the session had expired, returns an ID for this renewal. A pending commit may be about to
     /// fence the broker, so the caller must wait for pending commits before it responds, and then
-    /// pass the ID to [`Sessions::decided`]. Until then, later heartbeats also return an ID,
+    /// pass the ID to [`Sessions::release_held_responses`]. Until then, later heartbeats also return an ID,
     /// because their responses must also wait.
-    pub fn beat(&mut self, beat: &Beat, offset: Offset, now_ms: u64) -> Option<u64> {
+    pub fn record_heartbeat(
+        &mut self,
+        beat: &Heartbeat,
+        offset: Offset,
+        now_ms: u64,
+    ) -> Option<u64> {
         let known = self.sessions.get(&beat.id).map(|session| session.broker_epoch);
         if known != Some(beat.broker_epoch) {
-            self.sessions.insert(beat.id, self.open(beat.broker_epoch, offset, now_ms));
+            self.sessions.insert(beat.id, self.new_session(beat.broker_epoch, offset, now_ms));
         }
         let session = self.sessions.get_mut(&beat.id).expect("it was just opened");
         session.last_heartbeat_ms = now_ms;
@@ -160,8 +168,8 @@ impl Sessions {
 
     /// Stops delaying the heartbeat responses of a broker that returned after its session expired.
     /// Call it once any fencing caused by that expiry is committed. `revival` is the ID that
-    /// [`Sessions::beat`] returned.
-    pub fn decided(&mut self, id: BrokerId, revival: u64) {
+    /// [`Sessions::record_heartbeat`] returned.
+    pub fn release_held_responses(&mut self, id: BrokerId, revival: u64) {
         if let Some(session) = self.sessions.get_mut(&id) {
             session.revived = session.revived.filter(|last| *last != revival);
         }
@@ -208,7 +216,7 @@ impl Sessions {
     }
 
     /// The time since the broker's last heartbeat, if its session has expired.
-    pub fn expired_silence_ms(&self, id: BrokerId, now_ms: u64) -> Option<u64> {
+    pub fn expired_heartbeat_age_ms(&self, id: BrokerId, now_ms: u64) -> Option<u64> {
         let session = self.sessions.get(&id).filter(|it| !it.alive)?;
         Some(now_ms.saturating_sub(session.last_heartbeat_ms))
     }
@@ -220,7 +228,7 @@ impl Sessions {
 
     /// How far each live broker has applied the metadata. Omits brokers that have not sent this
     /// controller a heartbeat yet.
-    pub fn progress(&self, now_ms: u64) -> Vec<BrokerProgress> {
+    pub fn broker_progress(&self, now_ms: u64) -> Vec<BrokerProgress> {
         let live = self.sessions.iter().filter(|(_, it)| it.alive && it.has_heartbeat);
         Vec::from_iter(live.map(|(id, it)| BrokerProgress {
             id: *id,
@@ -230,7 +238,7 @@ impl Sessions {
         }))
     }
 
-    pub fn live(&self) -> BTreeSet<BrokerId> {
+    pub fn live_brokers(&self) -> BTreeSet<BrokerId> {
         self.sessions.iter().filter(|(_, session)| session.alive).map(|(id, _)| *id).collect()
     }
 
@@ -241,7 +249,7 @@ impl Sessions {
 
     /// Records that controlled shutdown moved the broker's partition leaderships at metadata offset
     /// `offset`.
-    pub fn shutdown_began(&mut self, id: BrokerId, broker_epoch: i64, offset: Offset) {
+    pub fn record_controlled_shutdown(&mut self, id: BrokerId, broker_epoch: i64, offset: Offset) {
         if let Some(session) = self.sessions.get_mut(&id)
             && session.broker_epoch == broker_epoch
         {
@@ -250,9 +258,9 @@ impl Sessions {
     }
 
     /// Returns the action that a heartbeat requires, given the image and the live set.
-    pub fn action(
+    pub fn required_action(
         &self,
-        beat: &Beat,
+        beat: &Heartbeat,
         image: &ClusterImage,
         live: &BTreeSet<BrokerId>,
     ) -> HeartbeatAction {
@@ -261,11 +269,11 @@ impl Sessions {
         // without its ephemeral znode is not live, and would be fenced again at once.
         let is_ready = || self.is_caught_up(beat.id) && live.contains(&beat.id);
         match beat {
-            Beat { want_shutdown: true, .. } if broker.fenced => HeartbeatAction::Leave,
-            Beat { want_shutdown: true, .. } => self.shutdown_action(broker, image),
-            Beat { read_only: true, .. } => read_only_action(broker, image, is_ready()),
-            Beat { want_fence: true, .. } if !broker.fenced => HeartbeatAction::Fence,
-            Beat { want_fence: false, .. } if !image.is_active(beat.id) && is_ready() => {
+            Heartbeat { want_shutdown: true, .. } if broker.fenced => HeartbeatAction::Leave,
+            Heartbeat { want_shutdown: true, .. } => self.shutdown_action(broker, image),
+            Heartbeat { read_only: true, .. } => read_only_action(broker, image, is_ready()),
+            Heartbeat { want_fence: true, .. } if !broker.fenced => HeartbeatAction::Fence,
+            Heartbeat { want_fence: false, .. } if !image.is_active(beat.id) && is_ready() => {
                 HeartbeatAction::Unfence
             }
             _ => HeartbeatAction::Nothing,
@@ -273,7 +281,7 @@ impl Sessions {
     }
 
     fn shutdown_action(&self, broker: &Broker, image: &ClusterImage) -> HeartbeatAction {
-        if !broker.in_controlled_shutdown || leads_movable(broker.id, image) {
+        if !broker.in_controlled_shutdown || leads_movable_partition(broker.id, image) {
             return HeartbeatAction::BeginControlledShutdown;
         }
         let Some(shutdown_at) = self.sessions.get(&broker.id).and_then(|it| it.shutdown_at) else {
@@ -309,7 +317,7 @@ fn read_only_action(broker: &Broker, image: &ClusterImage, is_ready: bool) -> He
             HeartbeatAction::Nothing
         };
     }
-    if !broker.in_controlled_shutdown || leads_movable(id, image) {
+    if !broker.in_controlled_shutdown || leads_movable_partition(id, image) {
         return HeartbeatAction::BeginControlledShutdown;
     }
     if image.partitions_on(id).any(|it| it.leader == Some(id)) {
@@ -320,7 +328,7 @@ fn read_only_action(broker: &Broker, image: &ClusterImage, is_ready: bool) -> He
 }
 
 /// Whether the broker leads a partition that another broker could lead.
-fn leads_movable(id: BrokerId, image: &ClusterImage) -> bool {
+fn leads_movable_partition(id: BrokerId, image: &ClusterImage) -> bool {
     let hosted = image.by_broker.get(&id).into_iter().flatten();
     hosted
         .filter_map(|partition| image.partitions.get(partition))

@@ -11,13 +11,15 @@ use tokio::sync::watch;
 
 use metadata::features::{Build, TABLE};
 use metadata::{ClusterImage, ControllerId, Leadership, Mode, Partition};
-use telemetry::{Check, Counter, Histogram, Kind, Observed, Page, Process};
+use telemetry::{
+    Counter, HealthCheck, Histogram, Kind, MetricsPage, MonitoredServer, ProcessMetrics,
+};
 
 use crate::identity::StoreGuard;
 use crate::peers::Peers;
 use crate::quorum::Quorum;
 use crate::switch::Progress;
-use crate::watch::{Connections, Publication};
+use crate::watch::{Connections, MetadataPublisher};
 
 /// The counters and histograms that are updated as events occur.
 #[derive(Debug, Default)]
@@ -37,7 +39,7 @@ pub struct Metrics {
 
 impl Metrics {
     /// Counts the leader elections and fenced brokers between two images.
-    pub(crate) fn committed(&self, before: &ClusterImage, after: &ClusterImage) {
+    pub(crate) fn record_commit(&self, before: &ClusterImage, after: &ClusterImage) {
         let mut moves = BTreeMap::new();
         for change in before.partitions.diff(&after.partitions) {
             if let DiffItem::Update { old: (_, old), new: (_, new) } = change
@@ -65,25 +67,25 @@ impl Metrics {
 }
 
 /// The data sources of the metrics page and the health checks.
-pub(crate) struct Observer {
+pub(crate) struct MetricsSource {
     pub(crate) id: ControllerId,
     pub(crate) build: Build,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) quorum: Arc<dyn Quorum>,
-    pub(crate) publication: Arc<Publication>,
+    pub(crate) publication: Arc<MetadataPublisher>,
     pub(crate) connections: Connections,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) store_guard: Arc<StoreGuard>,
-    pub(crate) process: Process,
+    pub(crate) process: ProcessMetrics,
     pub(crate) switch: Arc<Progress>,
     pub(crate) peers: Peers,
 }
 
-impl Observed for Observer {
+impl MonitoredServer for MetricsSource {
     /// Reports readiness. The controller is not ready if its metadata store conflicts with metadata
     /// that servers have seen, if no controller is elected, or if it is elected but still loading
     /// the metadata.
-    fn ready(&self) -> Result<(), String> {
+    fn check_ready(&self) -> Result<(), String> {
         if let Some(conflict) = self.store_guard.conflict() {
             return Err(conflict);
         }
@@ -96,11 +98,11 @@ impl Observed for Observer {
         }
     }
 
-    fn can_stop(&self, allow_downtime: bool) -> Check {
+    fn can_stop(&self, allow_downtime: bool) -> HealthCheck {
         Box::pin(crate::can_stop::check(self.peers.clone(), allow_downtime))
     }
 
-    fn measure(&self, page: &mut Page) {
+    fn write_metrics(&self, page: &mut MetricsPage) {
         self.write_cluster(page);
         self.write_features(page);
         self.write_activity(page);
@@ -110,9 +112,9 @@ impl Observed for Observer {
     }
 }
 
-impl Observer {
+impl MetricsSource {
     /// Writes the cluster metrics, which only the active controller has.
-    fn write_cluster(&self, page: &mut Page) {
+    fn write_cluster(&self, page: &mut MetricsPage) {
         let current = self.publication.current();
         let mut gauge = |name: &str, help: &str, value: fn(&ClusterImage) -> usize| {
             let value = current.as_ref().map_or(0, |it| value(&it.image));
@@ -153,16 +155,16 @@ impl Observer {
         );
     }
 
-    fn write_features(&self, page: &mut Page) {
+    fn write_features(&self, page: &mut MetricsPage) {
         let current = self.publication.current();
         let finalized = current.map(|it| it.image.feature_levels.clone().unwrap_or_default());
         let supported = TABLE.supported(self.build.max_level);
         let level = |feature: &str| finalized.as_ref().map(|it| it.level(feature));
-        telemetry::write_build(page, &self.build.id, &supported, level);
+        telemetry::write_build_metrics(page, &self.build.id, &supported, level);
     }
 
     /// Writes this controller's activity counters and timings.
-    fn write_activity(&self, page: &mut Page) {
+    fn write_activity(&self, page: &mut MetricsPage) {
         let metrics = &self.metrics;
         let prefix = "kafka_controller_controllerstats";
         page.counter(
@@ -192,7 +194,7 @@ impl Observer {
     }
 
     /// Writes the leadership, quorum and mode switch metrics.
-    fn write_quorum(&self, page: &mut Page) {
+    fn write_quorum(&self, page: &mut MetricsPage) {
         let Leadership { epoch, leader } = *self.leadership.borrow();
         let quorum = self.quorum.state();
         for (name, help, value) in [
@@ -200,7 +202,7 @@ impl Observer {
             (
                 "janus_ready",
                 "Whether the server is ready (/readyz)",
-                i32::from(self.ready().is_ok()),
+                i32::from(self.check_ready().is_ok()),
             ),
         ] {
             page.gauge(name, help, value);
@@ -262,7 +264,7 @@ impl Observer {
             page.gauge(&format!("kafka_server_raftmetrics_{name}"), help, value);
         };
         let mine = quorum.members.iter().find(|member| member.id == self.id);
-        let (_, recent) = self.metrics.committing.all_and_recent();
+        let (_, recent) = self.metrics.committing.total_and_recent_snapshots();
         gauge("current_leader", "ID of the quorum leader, or -1", leader.unwrap_or(-1).into());
         gauge("current_epoch", "Current quorum epoch", epoch.term as f64);
         gauge(
@@ -328,7 +330,7 @@ mod tests {
             image(Some(2), &[2], true),
         ];
         let counted = steps.windows(2).map(|pair| {
-            metrics.committed(&pair[0], &pair[1]);
+            metrics.record_commit(&pair[0], &pair[1]);
             (metrics.leader_elections.get(), metrics.unclean_elections.get())
         });
         assert_eq!(

@@ -11,26 +11,26 @@ use tokio::task::JoinSet;
 use tracing::info;
 
 use grpc::Leases;
-use grpc::auth::{Credentials, Guard, Role, Secret};
-use telemetry::Process;
+use grpc::auth::{AuthGuard, Credentials, Role, Secret};
+use telemetry::ProcessMetrics;
 
 use crate::access::AccessControl;
 use crate::broker_ports::BrokerPorts;
 use crate::driver::{Driver, Options};
-use crate::features::{Bootstrap, Builds};
-use crate::handover::Handover;
-use crate::healing::Healing;
+use crate::features::{FeatureBootstrap, ServerBuilds};
+use crate::handover::LeadershipHandover;
+use crate::healing::SharedHealer;
 use crate::heartbeat::Heartbeats;
 use crate::identity::{CheckpointFile, Monitor, StoreGuard, audit};
-use crate::metrics::{Metrics, Observer};
+use crate::metrics::{Metrics, MetricsSource};
 use crate::peers::Peers;
 use crate::quorum::Quorum;
 use crate::rejected_brokers::RejectedBrokers;
 use crate::server;
-use crate::service::{BrokerLookups, Collection, ControllerService};
+use crate::service::{BrokerLookups, ControllerService, RecoveryCollector};
 use crate::standby::Standby;
 use crate::switch::StoreMultiplexer;
-use crate::watch::{Connections, Publication};
+use crate::watch::{Connections, MetadataPublisher};
 
 /// The capacity of the request queue. Further requests are rejected.
 const QUEUE_REQUESTS: usize = 512;
@@ -55,15 +55,15 @@ pub struct Node {
 }
 
 impl Node {
-    /// Like [`Node::run_in`], with a single store for the lifetime of the process.
+    /// Like [`Node::run_with_multiplexer`], with a single store for the lifetime of the process.
     pub fn run(
         self,
         listener: TcpListener,
         quorum: Arc<dyn Quorum>,
         stop: impl Future<Output = ()> + Send + 'static,
     ) -> BoxFuture<'static, anyhow::Result<()>> {
-        let multiplexer = StoreMultiplexer::fixed(self.options.me.id, quorum);
-        self.run_in(listener, multiplexer, stop)
+        let multiplexer = StoreMultiplexer::with_single_store(self.options.me.id, quorum);
+        self.run_with_multiplexer(listener, multiplexer, stop)
     }
 
     /// Serves on the listener until `stop` resolves, then hands leadership over and ends. It is
@@ -71,7 +71,7 @@ impl Node {
     ///
     /// The future is boxed so that the controller is compiled here, once, and not again in every
     /// program that runs one.
-    pub fn run_in(
+    pub fn run_with_multiplexer(
         self,
         listener: TcpListener,
         multiplexer: StoreMultiplexer,
@@ -112,10 +112,11 @@ impl Node {
             heartbeat_interval,
             multiplexer.subscribe_lease_holders(),
         );
-        let (heartbeats, healing) = (Arc::new(heartbeats), Arc::new(Healing::default()));
-        let (connections, publication) = (Connections::default(), Arc::new(Publication::default()));
+        let (heartbeats, healing) = (Arc::new(heartbeats), Arc::new(SharedHealer::default()));
+        let (connections, publication) =
+            (Connections::default(), Arc::new(MetadataPublisher::default()));
         let store_guard = Arc::new(StoreGuard::new(publication.clone(), connections.clone()));
-        let adopted = match checkpoint.as_ref().and_then(CheckpointFile::unused_directory) {
+        let adopted = match checkpoint.as_ref().and_then(CheckpointFile::directory_if_unused) {
             Some(directory) => crate::adoption::read(directory, &cluster_id)?,
             None => None,
         };
@@ -155,9 +156,13 @@ impl Node {
             peers: peers.clone(),
             publication: publication.clone(),
             heartbeats: heartbeats.clone(),
-            live: heartbeats.live(),
+            live: heartbeats.live_brokers(),
             connections: connections.clone(),
-            builds: Builds::new(options.build.clone(), &options.pinned_features, peers.clone()),
+            builds: ServerBuilds::new(
+                options.build.clone(),
+                &options.pinned_features,
+                peers.clone(),
+            ),
             store_guard: store_guard.clone(),
             rejected_brokers: RejectedBrokers::new(session_timeout),
             broker_lookups: BrokerLookups::new(session_timeout),
@@ -168,9 +173,9 @@ impl Node {
                 is_default: it.is_default,
             })),
             adopted: adopted.as_ref().map(|it| it.end),
-            collection: Collection::new(options.defaults.unclean_recovery_timeout),
+            collection: RecoveryCollector::new(options.defaults.unclean_recovery_timeout),
         };
-        let guard = Guard::new(secret.clone(), &cluster_id);
+        let guard = AuthGuard::new(secret.clone(), &cluster_id);
         let routes = server::routes(quorum.routes(), service, guard);
         let standby = Standby {
             me: me.clone(),
@@ -178,9 +183,9 @@ impl Node {
             leadership: leadership.clone(),
             peers: peers.clone(),
         };
-        let handover = Handover { leadership: leadership.clone(), peers: peers.clone() };
+        let handover = LeadershipHandover { leadership: leadership.clone(), peers: peers.clone() };
         let metrics = Arc::new(Metrics::default());
-        let observer = Arc::new(Observer {
+        let observer = Arc::new(MetricsSource {
             build: options.build.clone(),
             id: me.id,
             leadership,
@@ -189,7 +194,7 @@ impl Node {
             connections: connections.clone(),
             metrics: metrics.clone(),
             store_guard: store_guard.clone(),
-            process: Process::default(),
+            process: ProcessMetrics::default(),
             switch: multiplexer.progress().clone(),
             peers: peers.clone(),
         });
@@ -199,11 +204,11 @@ impl Node {
         }
         let driver = Driver {
             options,
-            bootstrap: Bootstrap { peers: Some(peers.clone()), adopted },
+            bootstrap: FeatureBootstrap { peers: Some(peers.clone()), adopted },
             store: quorum.store(),
             requests,
             urgent,
-            live: heartbeats.live(),
+            live: heartbeats.live_brokers(),
             heartbeats: heartbeats.clone(),
             healing,
             connections,
@@ -216,9 +221,9 @@ impl Node {
         let stopping = async {
             stop.await;
             info!("Stopping");
-            handover.leave().await;
+            handover.transfer_before_shutdown().await;
             monitor.persist().await;
-            publication.withdraw();
+            publication.end_streams();
         };
         let ended = tokio::select! {
             ended = driver.run() => match ended {
@@ -229,14 +234,14 @@ impl Node {
             () = multiplexer.run(&peers, &publication) => {
                 Err(anyhow!("the metadata store has stopped"))
             }
-            never = monitor.maintain() => never,
+            never = monitor.checkpoint_periodically() => never,
             never = monitor.follow_leader(&peers, &ports) => never,
             never = monitor.report_to_voters(&peers) => never,
             never = ports.run(), if probes => never,
             never = audit(&*quorum, &publication, &store_guard) => never,
             never = standby.run() => never,
-            never = heartbeats.follow() => never,
-            never = handover.follow(&heartbeats) => never,
+            never = heartbeats.watch_lease_holders() => never,
+            never = handover.transfer_when_isolated(&heartbeats) => never,
         };
         quorum.close().await;
         ended

@@ -66,8 +66,7 @@ impl Peers {
         timeout(PROBE_TIMEOUT, reply).await.ok()?.filter(|reply| reply.answered_by == id)
     }
 
-    /// Returns the ids of the quorum's voters, except for this controller.
-    pub(crate) fn others(&self) -> Vec<ControllerId> {
+    pub(crate) fn other_voters(&self) -> Vec<ControllerId> {
         let members = self.quorum.state().members.into_iter();
         members.filter(|it| it.voter && it.id != self.me).map(|it| it.id).collect()
     }
@@ -77,11 +76,11 @@ impl Peers {
         let mapped = self.addresses.get(&id).cloned();
         let known = || self.quorum.state().endpoint(id).map(str::to_owned);
         let endpoint = mapped.or_else(known).ok_or(PeerError::UnknownAddress(id))?;
-        self.connect_at(id, &endpoint).await
+        self.connect_and_verify(id, &endpoint).await
     }
 
     /// A connection to `endpoint`, if the controller `id` of this cluster responds there.
-    pub(crate) async fn connect_at(
+    pub(crate) async fn connect_and_verify(
         &self,
         id: ControllerId,
         endpoint: &str,

@@ -92,7 +92,7 @@ pub trait Quorum: Send + Sync + 'static {
     async fn transfer_leadership(&self, to: Option<ControllerId>) -> Result<(), StoreError>;
 
     /// Changes the voter set, and returns once the change is committed.
-    async fn change(&self, change: QuorumChange) -> Result<(), StoreError>;
+    async fn change_voters(&self, change: QuorumChange) -> Result<(), StoreError>;
 
     /// The latest mode record that this controller has seen. It names the store that holds the
     /// metadata, and the target of any mode switch.
@@ -106,7 +106,7 @@ pub trait Quorum: Send + Sync + 'static {
     }
 
     /// The ephemeral znodes that brokers must hold.
-    fn znodes(&self) -> Vec<ZnodeLease> {
+    fn broker_lease_znodes(&self) -> Vec<ZnodeLease> {
         Vec::new()
     }
 

@@ -49,8 +49,12 @@ impl RejectedBrokers {
     }
 
     /// Rejects the registration of a process that is known to duplicate another broker's id.
-    pub(crate) fn admit(&self, request: &RegisterBroker, now: Instant) -> Result<(), ControlError> {
-        match self.current(now).get_mut(&(request.id, request.incarnation)) {
+    pub(crate) fn check_not_duplicate(
+        &self,
+        request: &RegisterBroker,
+        now: Instant,
+    ) -> Result<(), ControlError> {
+        match self.lock_unexpired(now).get_mut(&(request.id, request.incarnation)) {
             Some(it) if it.is_confirmed && it.is_duplicate() => {
                 it.last = now;
                 Err(it.error.clone())
@@ -66,17 +70,19 @@ impl RejectedBrokers {
         error: Option<&ControlError>,
         now: Instant,
     ) {
-        let (mut rejections, key) = (self.current(now), (request.id, request.incarnation));
+        let (mut rejections, key) = (self.lock_unexpired(now), (request.id, request.incarnation));
         let before = rejections.remove(&key);
         let Some(error) = error.filter(|_| rejections.len() < PROCESSES_MAX) else { return };
         let mut rejection = before.filter(|it| it.error == *error).unwrap_or_else(|| {
-            let endpoint =
-                request.listeners.first().map(|it| config::address::endpoint(&it.host, it.port));
+            let endpoint = request
+                .listeners
+                .first()
+                .map(|it| config::address::format_host_port(&it.host, it.port));
             let (endpoint, error) = (endpoint.unwrap_or_default(), error.clone());
             Rejection { endpoint, error, first: now, last: now, is_confirmed: false }
         });
         rejection.last = now;
-        if !rejection.is_duplicate() && self.confirm(&mut rejection) {
+        if !rejection.is_duplicate() && self.confirm_duplicate(&mut rejection) {
             tracing::warn!("Rejecting the registration of broker {}: {error}", request.id);
         }
         rejections.insert(key, rejection);
@@ -84,8 +90,8 @@ impl RejectedBrokers {
 
     /// Records that the registered broker is alive.
     pub(crate) fn record_heartbeat(&self, id: BrokerId, now: Instant) {
-        for (_, rejection) in self.current(now).iter_mut().filter(|(key, _)| key.0 == id) {
-            if rejection.is_duplicate() && self.confirm(rejection) {
+        for (_, rejection) in self.lock_unexpired(now).iter_mut().filter(|(key, _)| key.0 == id) {
+            if rejection.is_duplicate() && self.confirm_duplicate(rejection) {
                 tracing::error!(
                     "Rejecting a second process with the id of broker {id}, which advertises {}; \
                      stop it, or give it a unique node.id",
@@ -96,7 +102,7 @@ impl RejectedBrokers {
     }
 
     pub(crate) fn describe(&self, now: Instant) -> Vec<RejectedBroker> {
-        let rejections = self.current(now);
+        let rejections = self.lock_unexpired(now);
         let confirmed = rejections.iter().filter(|(_, it)| it.is_confirmed);
         confirmed
             .map(|((id, _), it)| RejectedBroker {
@@ -109,12 +115,12 @@ impl RejectedBrokers {
 
     /// Marks a process as a duplicate of another broker once its registration has been rejected for
     /// longer than a session timeout. Returns true only the first time.
-    fn confirm(&self, rejection: &mut Rejection) -> bool {
+    fn confirm_duplicate(&self, rejection: &mut Rejection) -> bool {
         rejection.last - rejection.first > self.session_timeout
             && !std::mem::replace(&mut rejection.is_confirmed, true)
     }
 
-    fn current(&self, now: Instant) -> MutexGuard<'_, Rejections> {
+    fn lock_unexpired(&self, now: Instant) -> MutexGuard<'_, Rejections> {
         let mut rejections = locks::lock(&self.rejections);
         rejections.retain(|_, it| now - it.last < EXPIRY);
         rejections
@@ -125,7 +131,7 @@ impl RejectedBrokers {
 mod tests {
     use super::*;
 
-    fn process(incarnation: u128) -> RegisterBroker {
+    fn registration(incarnation: u128) -> RegisterBroker {
         RegisterBroker {
             id: 3,
             incarnation: Uuid::from_u128(incarnation),
@@ -141,16 +147,24 @@ mod tests {
         let (rejected, start) = (RejectedBrokers::new(Duration::from_secs(3)), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         let error = ControlError::DuplicateBrokerRegistration(3);
-        rejected.record(&process(1), Some(&error), at(0));
+        rejected.record(&registration(1), Some(&error), at(0));
         rejected.record_heartbeat(3, at(1));
-        rejected.record(&process(1), Some(&error), at(4));
+        rejected.record(&registration(1), Some(&error), at(4));
         rejected.record_heartbeat(2, at(4));
-        assert_eq!(rejected.admit(&process(1), at(4)), Ok(()), "broker 3 may have crashed");
+        assert_eq!(
+            rejected.check_not_duplicate(&registration(1), at(4)),
+            Ok(()),
+            "broker 3 may have crashed"
+        );
         assert_eq!(rejected.describe(at(4)), []);
 
         rejected.record_heartbeat(3, at(5));
-        assert_eq!(rejected.admit(&process(1), at(6)), Err(error));
-        assert_eq!(rejected.admit(&process(2), at(6)), Ok(()), "the restarted broker");
+        assert_eq!(rejected.check_not_duplicate(&registration(1), at(6)), Err(error));
+        assert_eq!(
+            rejected.check_not_duplicate(&registration(2), at(6)),
+            Ok(()),
+            "the restarted broker"
+        );
         assert_eq!(rejected.describe(at(10)).len(), 1);
         assert_eq!(rejected.describe(at(11)), [], "the duplicate has exited");
     }

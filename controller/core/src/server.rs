@@ -18,11 +18,11 @@ use tonic::transport::Server;
 use tonic::transport::server::Connected;
 use tracing::warn;
 
-use grpc::auth::{Admission, Guard};
+use grpc::auth::{AuthGuard, ConnectionAuth};
 use grpc::controller_server::ControllerServer;
 use grpc::{MESSAGE_BYTES_MAX, Tls};
-use telemetry::LogLimit;
-use tls::{Acceptor, Handshake, Handshakes};
+use telemetry::LogRateLimiter;
+use tls::{Acceptor, HandshakeLimiter, HandshakeSlot};
 
 use crate::kafka_clients;
 use crate::service::ControllerService;
@@ -49,7 +49,7 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
 /// Adds the controller's gRPC service to the routes in `others`. `guard` restricts the service to
 /// members of the cluster.
-pub fn routes(others: Routes, service: ControllerService, guard: Guard) -> Routes {
+pub fn routes(others: Routes, service: ControllerService, guard: AuthGuard) -> Routes {
     let server = ControllerServer::new(service)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
@@ -83,11 +83,11 @@ pub async fn serve(
     }
 }
 
-type Accepted = (TcpStream, SocketAddr, OwnedSemaphorePermit, Handshake);
+type AcceptedConnection = (TcpStream, SocketAddr, OwnedSemaphorePermit, HandshakeSlot);
 
 /// Connections that are ready for HTTP/2. Their handshakes run concurrently.
 fn incoming(listener: TcpListener, tls: Tls) -> impl Stream<Item = io::Result<LimitedConnection>> {
-    let negotiator = Arc::new(Negotiator { tls, log: LogLimit::default() });
+    let negotiator = Arc::new(Negotiator { tls, log: LogRateLimiter::default() });
     accept(listener)
         .map(move |accepted| negotiator.clone().negotiate(accepted))
         .buffer_unordered(CONNECTIONS_MAX)
@@ -98,13 +98,13 @@ fn incoming(listener: TcpListener, tls: Tls) -> impl Stream<Item = io::Result<Li
 /// Performs the TLS handshake of new connections, and detects their protocol.
 struct Negotiator {
     tls: Tls,
-    log: LogLimit,
+    log: LogRateLimiter,
 }
 
 impl Negotiator {
     async fn negotiate(
         self: Arc<Self>,
-        (socket, address, permit, mut slot): Accepted,
+        (socket, address, permit, mut slot): AcceptedConnection,
     ) -> Option<LimitedConnection> {
         let negotiation = async {
             let mut socket = self.handshake(socket, address).await?;
@@ -128,7 +128,7 @@ impl Negotiator {
         Some(LimitedConnection {
             socket,
             first_byte,
-            admission: Admission::default(),
+            admission: ConnectionAuth::default(),
             slot: Some(slot),
             _permit: permit,
         })
@@ -136,7 +136,7 @@ impl Negotiator {
 
     async fn handshake(&self, socket: TcpStream, address: SocketAddr) -> Option<tls::Stream> {
         let Some(acceptor) = &self.tls.acceptor else { return Some(socket.into()) };
-        if self.tls.is_optional && !Acceptor::is_requested(&socket).await.ok()? {
+        if self.tls.is_optional && !Acceptor::starts_with_handshake(&socket).await.ok()? {
             return Some(socket.into());
         }
         let result = acceptor.accept(socket).await;
@@ -152,12 +152,12 @@ impl Negotiator {
 
 /// Accepts connections up to the limit; further clients wait in the kernel's backlog. A failed
 /// `accept` does not end the stream.
-fn accept(listener: TcpListener) -> impl Stream<Item = Accepted> {
+fn accept(listener: TcpListener) -> impl Stream<Item = AcceptedConnection> {
     // Use at most half of the file descriptors. The rest are for the metadata store and outgoing
     // connections.
     let share = procinfo::open_file_limit().map_or(usize::MAX, |limit| limit / 2);
     let limit = CONNECTIONS_MAX.min(share);
-    let slots = Handshakes::new(HANDSHAKES_MAX.min(limit / 2), FIRST_CALL_DEADLINE)
+    let slots = HandshakeLimiter::new(HANDSHAKES_MAX.min(limit / 2), FIRST_CALL_DEADLINE)
         .with_grace_period(HANDSHAKE_GRACE_PERIOD);
     let state = (listener, Arc::new(Semaphore::new(limit)), slots);
     stream::unfold(state, |(listener, permits, mut slots)| async move {
@@ -185,19 +185,19 @@ struct LimitedConnection {
     socket: tls::Stream,
     /// The byte that was read to detect the protocol, until the HTTP/2 server has received it.
     first_byte: Option<u8>,
-    admission: Admission,
+    admission: ConnectionAuth,
     /// This connection's slot in the limit on unauthenticated connections. It is released on the
     /// first authenticated call.
-    slot: Option<Handshake>,
+    slot: Option<HandshakeSlot>,
     _permit: OwnedSemaphorePermit,
 }
 
 impl Connected for LimitedConnection {
     /// A handle attached to every gRPC request. The authentication layer uses it to mark the
     /// connection as authenticated.
-    type ConnectInfo = Admission;
+    type ConnectInfo = ConnectionAuth;
 
-    fn connect_info(&self) -> Admission {
+    fn connect_info(&self) -> ConnectionAuth {
         self.admission.clone()
     }
 }
@@ -208,7 +208,7 @@ impl AsyncRead for LimitedConnection {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.admission.is_given() {
+        if self.admission.is_authenticated() {
             self.slot = None;
         } else if self.slot.as_mut().is_none_or(|slot| Pin::new(slot).poll(context).is_ready()) {
             // Close the connection. It did not authenticate in time, was evicted by newer

@@ -26,10 +26,10 @@ use metadata::{
 };
 
 use crate::batch::{self, BATCH_COMMANDS_MAX, Batch, Commit, RemainingRecords, Request};
-use crate::driver::{Balance, Driver, ForeignStore};
+use crate::driver::{ClusterIdMismatch, Driver, LeaderBalanceOptions};
 use crate::events;
 use crate::switch::freeze::Freeze;
-use crate::switch::progress::{Leaving, State, Step};
+use crate::switch::progress::{State, Step, SwitchCommitState};
 use crate::watch::{Change, Snapshot};
 
 /// How long a new controller waits for brokers to connect before it probes them.
@@ -46,14 +46,14 @@ enum Event {
     /// A heartbeat has submitted a request that takes priority over all others.
     Urgent(Request),
     /// The store has completed or failed a commit.
-    Committed(Committed),
+    Committed(CommitResult),
     /// The set of live brokers has changed.
     LiveChanged,
     /// A broker's metadata stream has opened or closed.
     ConnectionsChanged,
     /// A liveness probe found that all of a broker's ports refuse connections, so the broker is
     /// presumed dead.
-    Probed(Probe),
+    Probed(DeadBroker),
     /// A server has reported seeing metadata that conflicts with this controller's image.
     Disputed,
     /// The next deadline has passed.
@@ -67,7 +67,7 @@ enum Event {
 }
 
 /// A broker whose process is presumed dead, because all its probed ports refused connections.
-struct Probe {
+struct DeadBroker {
     id: BrokerId,
     broker_epoch: i64,
 }
@@ -78,27 +78,26 @@ struct RunningProbe {
     task: AbortHandle,
 }
 
-/// Why this controller stopped being the active controller.
-pub(crate) enum StepDown {
+pub(crate) enum StepDownReason {
     Lost,
     /// A mode switch was committed, so the leader of the new metadata store becomes the active
     /// controller.
     Left(ModeRecord),
     Store(CommitError),
-    Foreign(ForeignStore),
+    Foreign(ClusterIdMismatch),
     /// The store failed the identity check: it conflicts with metadata that servers have seen.
     Rejected(Conflict),
     Shutdown,
 }
 
-impl From<CommitError> for StepDown {
+impl From<CommitError> for StepDownReason {
     fn from(error: CommitError) -> Self {
         Self::Store(error)
     }
 }
 
 /// The result of one metadata store commit. A large batch needs several.
-struct Committed {
+struct CommitResult {
     result: Result<Offset, CommitError>,
     records: Vec<Record>,
     /// The metadata image after applying `records`.
@@ -110,8 +109,8 @@ struct Committed {
 }
 
 /// A batch of metadata records that is being written to the store, in one or more commits.
-struct InFlight {
-    commit: BoxFuture<'static, Committed>,
+struct InFlightBatch {
+    commit: BoxFuture<'static, CommitResult>,
     /// The metadata image before this batch of commands was applied.
     before: Arc<ClusterImage>,
     finished: Vec<Request>,
@@ -132,13 +131,13 @@ pub(crate) struct Term<'a> {
     disputed: bool,
     received: Vec<Request>,
     queue: VecDeque<Request>,
-    in_flight: Option<InFlight>,
+    in_flight: Option<InFlightBatch>,
     /// The number of upcoming commands to commit individually instead of in a batch. This isolates
     /// the command that made the metadata store reject a batch.
     unbatched_commands: usize,
     /// The brokers to fence in the next batch, each with its broker epoch and the reason.
     to_fence: BTreeMap<BrokerId, (i64, BrokerFailure)>,
-    probes: JoinSet<Probe>,
+    probes: JoinSet<DeadBroker>,
     /// The running probes of brokers that have no metadata stream.
     probing: BTreeMap<BrokerId, RunningProbe>,
     probe_absent_at: Option<Instant>,
@@ -176,12 +175,12 @@ impl<'a> Term<'a> {
         let leaderless_at = now + options.leaderless_interval;
 
         // Clear the state left over from an earlier mode switch.
-        driver.switch.set_leaving(Leaving::No);
+        driver.switch.set_commit_state(SwitchCommitState::No);
         // Reset the broker sessions first, because heartbeats are accepted as soon as the image is
         // published below.
-        driver.heartbeats.begin(&committed.image, committed.offset);
-        driver.connections.begin();
-        driver.healing.begin();
+        driver.heartbeats.start_sessions(&committed.image, committed.offset);
+        driver.connections.clear_disconnected();
+        driver.healing.reset();
         driver.ports.track(&committed.image);
         driver.publication.publish(committed.clone(), None);
         let mut term = Self {
@@ -205,26 +204,29 @@ impl<'a> Term<'a> {
             freeze: Freeze::default(),
         };
         term.driver.live.mark_unchanged();
-        term.fence_absent();
+        term.fence_dead_brokers();
         term
     }
 
-    pub(crate) async fn run(mut self, leadership: &mut watch::Receiver<Leadership>) -> StepDown {
+    pub(crate) async fn run(
+        mut self,
+        leadership: &mut watch::Receiver<Leadership>,
+    ) -> StepDownReason {
         let mut connections = self.driver.connections.subscribe();
         let mut switch = self.driver.switch.subscribe();
         loop {
             if self.in_flight.is_none()
                 && std::mem::take(&mut self.disputed)
-                && let Err(conflict) = self.driver.store_guard.review(&self.committed)
+                && let Err(conflict) = self.driver.store_guard.recheck_store(&self.committed)
             {
-                return StepDown::Rejected(conflict);
+                return StepDownReason::Rejected(conflict);
             }
-            if let Some(mode) = self.successor(&mut switch) {
-                return self.leave(mode).await;
+            if let Some(mode) = self.switch_commit_record(&mut switch) {
+                return self.commit_mode_switch(mode).await;
             }
             self.start_batch();
             let deadline = self.next_deadline();
-            let idle = self.in_flight.is_none() && !self.freeze.is_on();
+            let idle = self.in_flight.is_none() && !self.freeze.is_frozen();
             let commit = OptionFuture::from(self.in_flight.as_mut().map(|it| it.commit.as_mut()));
             let event = tokio::select! {
                 // Poll in priority order: events that end the term, work in progress, then new
@@ -234,7 +236,7 @@ impl<'a> Term<'a> {
                     Ok(()) => Event::LeadershipChanged,
                     Err(_) => Event::Shutdown,
                 },
-                () = self.driver.store_guard.disputed() => Event::Disputed,
+                () = self.driver.store_guard.wait_for_conflict_report() => Event::Disputed,
                 Some(committed) = commit => Event::Committed(committed),
                 changed = self.driver.live.changed() => match changed {
                     Ok(()) => Event::LiveChanged,
@@ -266,59 +268,59 @@ impl<'a> Term<'a> {
         &mut self,
         event: Event,
         leadership: &mut watch::Receiver<Leadership>,
-    ) -> Result<(), StepDown> {
+    ) -> Result<(), StepDownReason> {
         match event {
             Event::Submitted => self.queue.extend(self.received.drain(..)),
             Event::Urgent(request) => self.queue.push_front(request),
-            Event::Committed(committed) => self.committed(committed)?,
-            Event::LiveChanged => self.fence_absent(),
+            Event::Committed(committed) => self.on_committed(committed)?,
+            Event::LiveChanged => self.fence_dead_brokers(),
             Event::ConnectionsChanged => self.probe_disconnected(),
-            Event::Probed(probe) => self.probed(probe),
+            Event::Probed(probe) => self.on_broker_dead(probe),
             Event::Disputed => self.disputed = true,
-            Event::Timer => self.timer(),
+            Event::Timer => self.on_timer(),
             // Nothing to do here: the event loop checks the mode switch before each batch.
             Event::SwitchChanged => {}
             Event::LeadershipChanged => {
                 let Leadership { epoch, leader } = *leadership.borrow_and_update();
                 if epoch != self.committed.epoch || leader != Some(self.driver.options.me.id) {
-                    return Err(StepDown::Lost);
+                    return Err(StepDownReason::Lost);
                 }
             }
-            Event::Shutdown => return Err(StepDown::Shutdown),
+            Event::Shutdown => return Err(StepDownReason::Shutdown),
         }
         Ok(())
     }
 
     /// Returns the record that commits a mode switch, once the target store has caught up with the
     /// metadata.
-    fn successor(&mut self, switch: &mut watch::Receiver<State>) -> Option<ModeRecord> {
+    fn switch_commit_record(&mut self, switch: &mut watch::Receiver<State>) -> Option<ModeRecord> {
         let idle = self.in_flight.is_none();
         let state = switch.borrow_and_update();
-        self.freeze.next(&self.committed, idle, &state, Instant::now(), unix_ms())
+        self.freeze.advance(&self.committed, idle, &state, Instant::now(), unix_ms())
     }
 
     /// Writes the record that commits a mode switch. Meanwhile this controller processes no
     /// commands or heartbeats, because the new mode's controller may already be active.
-    async fn leave(self, mode: ModeRecord) -> StepDown {
+    async fn commit_mode_switch(self, mode: ModeRecord) -> StepDownReason {
         let Driver { switch, publication, store, requests, .. } = &*self.driver;
-        switch.set_leaving(Leaving::Unknown);
-        publication.withdraw();
+        switch.set_commit_state(SwitchCommitState::Unknown);
+        publication.end_streams();
         let record = [Record::Mode(mode.clone())];
         let left = store.commit(self.committed.epoch, &record).await;
         if let Err(error) = left {
-            switch.set_leaving(Leaving::No);
+            switch.set_commit_state(SwitchCommitState::No);
             return error.into();
         }
         switch.report().queued = self.queue.len() + requests.len();
-        Step::Left.reached(mode.generation);
-        switch.set_leaving(Leaving::Left(mode.clone()));
-        StepDown::Left(mode)
+        Step::Left.log_reached(mode.generation);
+        switch.set_commit_state(SwitchCommitState::Left(mode.clone()));
+        StepDownReason::Left(mode)
     }
 
     /// Turns queued requests into the next batch of metadata records, unless a batch is being
     /// committed or a mode switch has paused metadata changes.
     fn start_batch(&mut self) {
-        if self.in_flight.is_some() || self.freeze.is_on() {
+        if self.in_flight.is_some() || self.freeze.is_frozen() {
             return;
         }
         while let Ok(request) = self.driver.urgent.try_recv() {
@@ -327,10 +329,10 @@ impl<'a> Term<'a> {
         // Fence dead brokers before handling heartbeats, because a heartbeat response renews the
         // broker's lease.
         if self.driver.live.has_changed().unwrap_or(false) {
-            self.fence_absent();
+            self.fence_dead_brokers();
         }
-        self.queue_healing();
-        self.queue_fences();
+        self.queue_lost_broker_reassignments();
+        self.queue_fence_commands();
         while !self.queue.is_empty() {
             let (started, driver) = (Instant::now(), &*self.driver);
             let commands_max = if self.unbatched_commands > 0 { 1 } else { BATCH_COMMANDS_MAX };
@@ -347,12 +349,12 @@ impl<'a> Term<'a> {
                     (before, outcome)
                 });
             let Some(commit) = commit else {
-                self.settle();
+                self.mark_queued_results_committed();
                 self.respond(finished);
                 continue;
             };
             let decided_at = Instant::now();
-            self.in_flight = Some(InFlight {
+            self.in_flight = Some(InFlightBatch {
                 commit: self.commit(commit, rest),
                 before: self.committed.image.clone(),
                 finished,
@@ -370,25 +372,25 @@ impl<'a> Term<'a> {
         &self,
         Commit { records, image }: Commit,
         mut rest: RemainingRecords,
-    ) -> BoxFuture<'static, Committed> {
+    ) -> BoxFuture<'static, CommitResult> {
         let (store, epoch) = (self.driver.store.clone(), self.committed.epoch);
         async move {
             let make_next = async { rest.next(&image) };
             let (result, next) = future::join(store.commit(epoch, &records), make_next).await;
-            Committed { result, records, image, next, rest }
+            CommitResult { result, records, image, next, rest }
         }
         .boxed()
     }
 
     /// After a batch commits, marks the partial results of queued requests as committed. A queued
     /// request has partial results if only some of its commands fitted into that batch.
-    fn settle(&mut self) {
-        self.queue.iter_mut().for_each(Request::settle);
+    fn mark_queued_results_committed(&mut self) {
+        self.queue.iter_mut().for_each(Request::mark_committed);
     }
 
     /// Handles a batch that the metadata store rejected permanently, without writing anything. The
     /// offending command gets an error, and the batch's other commands are processed again.
-    fn handle_rejection(&mut self, reason: String) -> Result<(), StepDown> {
+    fn handle_rejection(&mut self, reason: String) -> Result<(), StepDownReason> {
         let batch = self.in_flight.take().expect("only a batch in flight can be refused");
         if batch.records > 0 {
             // Step down instead of retrying the commands: some of their records are already
@@ -399,8 +401,8 @@ impl<'a> Term<'a> {
         Ok(())
     }
 
-    fn committed(&mut self, committed: Committed) -> Result<(), StepDown> {
-        let Committed { result, records, image, next, rest } = committed;
+    fn on_committed(&mut self, committed: CommitResult) -> Result<(), StepDownReason> {
+        let CommitResult { result, records, image, next, rest } = committed;
         let offset = match result {
             Err(CommitError::Refused(reason)) => return self.handle_rejection(reason),
             result => result?,
@@ -420,19 +422,19 @@ impl<'a> Term<'a> {
         let change = Change { after, records };
         self.driver.publication.publish(self.committed.clone(), Some(change));
         match next {
-            None => self.finished(batch),
+            None => self.complete_batch(batch),
             Some(next) => {
                 let commit = self.commit(next, rest);
-                self.in_flight = Some(InFlight { commit, ..batch });
+                self.in_flight = Some(InFlightBatch { commit, ..batch });
             }
         }
         Ok(())
     }
 
     /// Completes a batch after all its parts are committed and published.
-    fn finished(&mut self, batch: InFlight) {
-        self.settle();
-        let InFlight { before, finished, records, deciding, decided_at, .. } = batch;
+    fn complete_batch(&mut self, batch: InFlightBatch) {
+        self.mark_queued_results_committed();
+        let InFlightBatch { before, finished, records, deciding, decided_at, .. } = batch;
         let (committing, offset) = (decided_at.elapsed(), self.committed.offset);
         self.respond(finished);
         if before.level() < self.committed.image.level() {
@@ -449,7 +451,7 @@ impl<'a> Term<'a> {
         // Update the leader election metrics in a separate task. Counting the elections is slow
         // after a broker failure, and must not delay sending the new leaders to the brokers.
         let (counting, from, to) = (metrics.clone(), before.clone(), self.committed.image.clone());
-        tokio::spawn(async move { counting.committed(&from, &to) });
+        tokio::spawn(async move { counting.record_commit(&from, &to) });
         let timing = format_args!(
             "Decided {records} records in {deciding:.1?}, committed them at offset {offset} in \
              {committing:.1?}"
@@ -460,7 +462,7 @@ impl<'a> Term<'a> {
             events::report_brokers(&before, &self.committed.image);
             self.driver.ports.track(&self.committed.image);
             info!("{timing}");
-            self.fence_absent();
+            self.fence_dead_brokers();
             self.probe_disconnected();
         }
     }
@@ -476,18 +478,20 @@ impl<'a> Term<'a> {
 
     /// Queues any reassignments that move replicas off a lost broker. They go to the front of the
     /// queue, so that no other request changes the metadata that they were planned from.
-    fn queue_healing(&mut self) {
+    fn queue_lost_broker_reassignments(&mut self) {
         if self.heal_at.is_none() {
             self.heal_at = Some(Instant::now() + crate::healing::STEP_INTERVAL);
             let Driver { healing, options, live, .. } = &*self.driver;
             let live = live.borrow().clone();
-            for command in healing.step(options.defaults.healing, &self.committed.image, &live) {
-                self.queue.push_front(Request::internal(command).audited("healing".into()));
+            for command in
+                healing.due_reassignments(options.defaults.healing, &self.committed.image, &live)
+            {
+                self.queue.push_front(Request::internal(command).with_requester("healing".into()));
             }
         }
     }
 
-    fn queue_fences(&mut self) {
+    fn queue_fence_commands(&mut self) {
         for (id, (epoch, cause)) in std::mem::take(&mut self.to_fence) {
             let broker = self.committed.image.brokers.get(&id);
             if broker.is_some_and(|broker| broker.epoch == epoch && !broker.fenced) {
@@ -497,21 +501,21 @@ impl<'a> Term<'a> {
         }
     }
 
-    fn unfenced(&self) -> impl Iterator<Item = &Arc<Broker>> {
+    fn unfenced_brokers(&self) -> impl Iterator<Item = &Arc<Broker>> {
         self.committed.image.brokers.values().filter(|broker| !broker.fenced)
     }
 
     /// Schedules fencing of the unfenced brokers that are not in the live set.
-    fn fence_absent(&mut self) {
+    fn fence_dead_brokers(&mut self) {
         let live = self.driver.live.borrow_and_update().clone();
         let dead: Vec<_> = self
-            .unfenced()
+            .unfenced_brokers()
             .filter(|it| !live.contains(&it.id))
             .map(|it| (it.id, it.epoch))
             .collect();
         for (id, epoch) in dead {
             if !self.to_fence.contains_key(&id) {
-                self.schedule_fence(id, epoch, self.driver.heartbeats.failure(id));
+                self.schedule_fence(id, epoch, self.driver.heartbeats.failure_cause(id));
             }
         }
     }
@@ -523,7 +527,7 @@ impl<'a> Term<'a> {
 
     /// Probes brokers that have lost their metadata stream, and cancels obsolete probes.
     fn probe_disconnected(&mut self) {
-        self.end_probes();
+        self.cancel_obsolete_probes();
         if self.driver.options.fence_on_process_death {
             self.probe_where(|streams| streams == Some(0));
         }
@@ -534,15 +538,15 @@ impl<'a> Term<'a> {
     /// connected. A probe runs until the broker connects or is fenced, because a process may exit
     /// well after its stream closes.
     fn probe_where(&mut self, wanted: impl Fn(Option<usize>) -> bool) {
-        let unfenced: Vec<_> = self.unfenced().cloned().collect();
+        let unfenced: Vec<_> = self.unfenced_brokers().cloned().collect();
         for broker in unfenced {
             let (id, broker_epoch) = (broker.id, broker.epoch);
             if self.probing.contains_key(&id)
-                || !wanted(self.driver.connections.streams(id, broker_epoch))
+                || !wanted(self.driver.connections.stream_count(id, broker_epoch))
             {
                 continue;
             }
-            let addresses = self.driver.ports.to_probe(&broker);
+            let addresses = self.driver.ports.addresses_to_probe(&broker);
             if !addresses.is_empty() {
                 let task = self.probes.spawn(probe_ports(id, broker_epoch, addresses));
                 self.probing.insert(id, RunningProbe { broker_epoch, task });
@@ -551,7 +555,7 @@ impl<'a> Term<'a> {
     }
 
     /// Cancels the probes of brokers that have connected, been fenced or registered again.
-    fn end_probes(&mut self) {
+    fn cancel_obsolete_probes(&mut self) {
         let (brokers, connections) = (&self.committed.image.brokers, &self.driver.connections);
         self.probing.retain(|id, RunningProbe { broker_epoch, task }| {
             let broker = brokers.get(id);
@@ -565,7 +569,7 @@ impl<'a> Term<'a> {
     }
 
     /// Schedules fencing of a broker whose ports all refused the probe, unless it has reconnected.
-    fn probed(&mut self, Probe { id, broker_epoch }: Probe) {
+    fn on_broker_dead(&mut self, DeadBroker { id, broker_epoch }: DeadBroker) {
         if self.probing.get(&id).is_some_and(|it| it.broker_epoch == broker_epoch) {
             self.probing.remove(&id);
         }
@@ -581,7 +585,7 @@ impl<'a> Term<'a> {
         deadlines.flatten().min()
     }
 
-    fn timer(&mut self) {
+    fn on_timer(&mut self) {
         let now = Instant::now();
         let due = |deadline: Option<Instant>| deadline.is_some_and(|deadline| deadline <= now);
         if due(self.driver.heartbeats.next_expiry()) {
@@ -593,7 +597,8 @@ impl<'a> Term<'a> {
             self.probe_where(|streams| streams.is_none());
         }
         if due(self.balance_at)
-            && let Some(Balance { interval, imbalance_percentage }) = self.driver.options.balance
+            && let Some(LeaderBalanceOptions { interval, imbalance_percentage }) =
+                self.driver.options.balance
         {
             self.balance_at = Some(now + interval);
             let limit = BALANCE_LIMIT;
@@ -614,19 +619,19 @@ impl<'a> Term<'a> {
 fn lineage_record(image: &ClusterImage, start: TermStart) -> Option<Record> {
     let lineage = image.lineage.as_deref();
     let is_due = image.level() >= DATA_SAFETY && lineage.is_none_or(|it| !it.ends_with(&start));
-    is_due.then(|| Record::Lineage(Lineage::extended(lineage, start)))
+    is_due.then(|| Record::Lineage(Lineage::with_new_term(lineage, start)))
 }
 
 /// Returns when the broker's process has exited. The ports of an exited process keep refusing
 /// connections, so they can be probed one at a time.
-async fn probe_ports(id: BrokerId, broker_epoch: i64, addresses: Vec<String>) -> Probe {
+async fn probe_ports(id: BrokerId, broker_epoch: i64, addresses: Vec<String>) -> DeadBroker {
     for address in &addresses {
         probe::until_refused(address, || {
             info!("Broker {id} of epoch {broker_epoch} is not connected, but {address} accepts connections");
         })
         .await;
     }
-    Probe { id, broker_epoch }
+    DeadBroker { id, broker_epoch }
 }
 
 pub(crate) fn unix_ms() -> i64 {

@@ -16,7 +16,7 @@ use tonic::Status;
 
 use grpc::{Leases, MetadataBatch};
 use imbl::OrdMap;
-use metadata::deletion_proof::{self, Assignments, DELETION_PROOFS_MAX};
+use metadata::deletion_proof::{self, AssignmentChange, DELETION_PROOFS_MAX};
 use metadata::features::DATA_SAFETY;
 use metadata::{
     BrokerId, ClusterImage, ControllerEpoch, DeletionProof, Offset, Position, Record, codec,
@@ -45,7 +45,7 @@ impl Snapshot {
         Position { epoch: self.epoch, offset: self.offset }
     }
 
-    fn state(&self) -> StateId {
+    fn state_id(&self) -> StateId {
         (self.epoch.generation, self.offset)
     }
 }
@@ -60,7 +60,7 @@ pub struct Change {
 /// The newest image, with its lazily computed encodings. Most brokers need the same encoding, so it
 /// is computed once and shared.
 #[derive(Debug)]
-pub struct Published {
+pub struct PublishedImage {
     snapshot: Snapshot,
     change: Option<Change>,
     /// The replica deletions of this controller term, keyed by offset and sequence number. A broker
@@ -72,7 +72,7 @@ pub struct Published {
     cached_delta: OnceLock<(StateId, Arc<[Bytes]>)>,
 }
 
-impl Deref for Published {
+impl Deref for PublishedImage {
     type Target = Snapshot;
 
     fn deref(&self) -> &Snapshot {
@@ -80,7 +80,7 @@ impl Deref for Published {
     }
 }
 
-impl Published {
+impl PublishedImage {
     /// Returns the in-memory deletion proofs (records that permit a broker to remove a log),
     /// including those for the replicas that `change` deletes. `next` is the image after `change`.
     fn deletion_proofs_after(
@@ -90,7 +90,7 @@ impl Published {
     ) -> OrdMap<(Offset, u64), DeletionProof> {
         let mut deletion_proofs = self.deletion_proofs.clone();
         if self.image.level() < DATA_SAFETY {
-            let assignments = Assignments::between(&self.image, &next.image);
+            let assignments = AssignmentChange::between(&self.image, &next.image);
             for new in deletion_proof::derive(&self.image, &change.records, assignments) {
                 deletion_proofs.insert((next.offset, new.sequence), new);
                 if deletion_proofs.len() > DELETION_PROOFS_MAX {
@@ -110,25 +110,25 @@ impl Published {
         if records.is_empty() { Bytes::new() } else { codec::encode_records(&records).into() }
     }
 
-    fn full(&self) -> Arc<[Bytes]> {
-        self.full.get_or_init(|| chunks(&self.image.records())).clone()
+    fn encode_full(&self) -> Arc<[Bytes]> {
+        self.full.get_or_init(|| encode_chunks(&self.image.records())).clone()
     }
 
-    fn since(&self, before: &Snapshot) -> Arc<[Bytes]> {
-        let is_next = |it: &&Change| before.state() == (self.epoch.generation, it.after);
+    fn encode_delta_since(&self, before: &Snapshot) -> Arc<[Bytes]> {
+        let is_next = |it: &&Change| before.state_id() == (self.epoch.generation, it.after);
         let encode = || match self.change.as_ref().filter(is_next) {
-            Some(change) => chunks(&change.records),
-            None => chunks(&before.image.delta(&self.image)),
+            Some(change) => encode_chunks(&change.records),
+            None => encode_chunks(&before.image.delta(&self.image)),
         };
-        let (state, cached) = self.cached_delta.get_or_init(|| (before.state(), encode()));
-        let is_same = *state == before.state() || mutants::active(Mutant::ShareEveryDifference);
+        let (state, cached) = self.cached_delta.get_or_init(|| (before.state_id(), encode()));
+        let is_same = *state == before.state_id() || mutants::active(Mutant::ShareEveryDifference);
         if is_same { cached.clone() } else { encode() }
     }
 }
 
 /// Encodes metadata records into stream messages. Returns one empty message if there are no
 /// records.
-fn chunks(records: &[Record]) -> Arc<[Bytes]> {
+fn encode_chunks(records: &[Record]) -> Arc<[Bytes]> {
     let encode = |records: &[Record]| Bytes::from(codec::encode_records(records));
     if records.is_empty() {
         return Arc::new([encode(records)]);
@@ -138,17 +138,17 @@ fn chunks(records: &[Record]) -> Arc<[Bytes]> {
 
 /// The metadata that this controller streams to brokers. Empty while it is not active.
 #[derive(Debug, Default)]
-pub struct Publication {
-    current: watch::Sender<Option<Arc<Published>>>,
+pub struct MetadataPublisher {
+    current: watch::Sender<Option<Arc<PublishedImage>>>,
     ring: Mutex<VecDeque<Snapshot>>,
 }
 
-impl Publication {
+impl MetadataPublisher {
     /// Makes a committed image visible to all streams and requests. `change` holds the records that
     /// produced it, if the caller has them. Streams at the previous image then send those records
     /// instead of computing a delta.
     pub fn publish(&self, snapshot: Snapshot, change: Option<Change>) {
-        self.remember(snapshot.clone());
+        self.cache_image(snapshot.clone());
         let (full, cached_delta) = (OnceLock::new(), OnceLock::new());
         let deletion_proofs = match (self.current(), &change) {
             (Some(before), Some(change))
@@ -158,12 +158,12 @@ impl Publication {
             }
             _ => OrdMap::new(),
         };
-        let published = Published { snapshot, change, deletion_proofs, full, cached_delta };
+        let published = PublishedImage { snapshot, change, deletion_proofs, full, cached_delta };
         self.current.send_replace(Some(Arc::new(published)));
     }
 
     /// Caches a committed image, so that brokers that have it need only a delta.
-    pub fn remember(&self, snapshot: Snapshot) {
+    pub fn cache_image(&self, snapshot: Snapshot) {
         let mut ring = locks::lock(&self.ring);
         if ring.len() == RING_IMAGES {
             ring.pop_front();
@@ -179,23 +179,23 @@ impl Publication {
 
     /// Ends all metadata streams, because this controller is no longer active. The cache of recent
     /// images is kept, since committed images stay valid under the next controller.
-    pub fn withdraw(&self) {
+    pub fn end_streams(&self) {
         self.current.send_replace(None);
     }
 
-    pub fn subscribe(&self) -> watch::Receiver<Option<Arc<Published>>> {
+    pub fn subscribe(&self) -> watch::Receiver<Option<Arc<PublishedImage>>> {
         self.current.subscribe()
     }
 
     /// The newest image; `None` while this controller is not active.
-    pub fn current(&self) -> Option<Arc<Published>> {
+    pub fn current(&self) -> Option<Arc<PublishedImage>> {
         self.current.borrow().clone()
     }
 
     /// Looks up the cached image at the position that a server reports.
     pub(crate) fn find(&self, generation: u32, offset: Offset) -> Option<Snapshot> {
         let ring = locks::lock(&self.ring);
-        ring.iter().rev().find(|it| it.state() == (generation, offset)).cloned()
+        ring.iter().rev().find(|it| it.state_id() == (generation, offset)).cloned()
     }
 
     /// Streams the metadata changes that follow the receiver's current image. The stream ends when
@@ -218,7 +218,7 @@ impl Publication {
         current.mark_changed();
         let queue = VecDeque::new();
         let leases = Box::new(leases);
-        let state = Sending {
+        let state = StreamState {
             current,
             epoch,
             sent,
@@ -235,8 +235,8 @@ impl Publication {
 }
 
 /// The state of one metadata stream: the last image sent, and the messages still to send.
-struct Sending {
-    current: watch::Receiver<Option<Arc<Published>>>,
+struct StreamState {
+    current: watch::Receiver<Option<Arc<PublishedImage>>>,
     epoch: Option<ControllerEpoch>,
     sent: Option<Snapshot>,
     /// The offset from which this stream has yet to send deletion proofs (records that permit a
@@ -250,7 +250,7 @@ struct Sending {
     _connection: Option<ConnectionGuard>,
 }
 
-impl Sending {
+impl StreamState {
     async fn next(&mut self) -> Option<MetadataBatch> {
         loop {
             if let Some(batch) = self.queue.pop_front() {
@@ -261,16 +261,16 @@ impl Sending {
             if Some(newest.epoch) != self.epoch {
                 return None;
             }
-            self.queue = self.update(&newest);
+            self.queue = self.update_batches(&newest);
             self.deletion_proofs_from = newest.offset + 1;
             self.sent = Some(newest.snapshot.clone());
         }
     }
 
-    fn update(&self, newest: &Published) -> VecDeque<MetadataBatch> {
+    fn update_batches(&self, newest: &PublishedImage) -> VecDeque<MetadataBatch> {
         let (full, chunks) = match &self.sent {
-            Some(sent) => (false, newest.since(sent)),
-            None => (true, newest.full()),
+            Some(sent) => (false, newest.encode_delta_since(sent)),
+            None => (true, newest.encode_full()),
         };
         let epoch = epoch::to_wire(newest.epoch);
         let last = chunks.len() - 1;
@@ -312,7 +312,7 @@ impl Connections {
     }
 
     /// The number of open streams of a broker registration, or `None` if it never had one.
-    pub fn streams(&self, id: BrokerId, broker_epoch: i64) -> Option<usize> {
+    pub fn stream_count(&self, id: BrokerId, broker_epoch: i64) -> Option<usize> {
         let connections = self.0.borrow();
         let connection = connections.get(&id).filter(|it| it.broker_epoch == broker_epoch)?;
         Some(connection.streams)
@@ -320,7 +320,7 @@ impl Connections {
 
     /// Whether the broker has an open metadata stream in this broker epoch.
     pub fn is_connected(&self, id: BrokerId, broker_epoch: i64) -> bool {
-        self.streams(id, broker_epoch).is_some_and(|streams| streams > 0)
+        self.stream_count(id, broker_epoch).is_some_and(|streams| streams > 0)
     }
 
     /// The total number of open streams.
@@ -330,7 +330,7 @@ impl Connections {
 
     /// Removes the entries of disconnected brokers when this controller becomes active, because a
     /// disconnect in an earlier controller epoch is irrelevant.
-    pub fn begin(&self) {
+    pub fn clear_disconnected(&self) {
         self.0.send_modify(|connections| connections.retain(|_, it| it.streams > 0));
     }
 

@@ -13,7 +13,7 @@ use grpc::{
     MetadataCopy, ReadMetadataRequest, SubmitRequest,
 };
 use metadata::recovery::Step;
-use metadata::switch::Hint;
+use metadata::switch::StoreHint;
 use metadata::{Command, ControllerId, codec};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status, Streaming};
@@ -37,27 +37,27 @@ pub struct Cluster {
 
 /// The status responses of the running controllers, by controller id.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Quorum(
+pub(crate) struct QuorumStatus(
     pub(crate) BTreeMap<ControllerId, (DescribeQuorumReply, DescribeModeReply)>,
 );
 
-impl Quorum {
-    pub(crate) fn running(&self) -> Vec<ControllerId> {
+impl QuorumStatus {
+    pub(crate) fn running_controllers(&self) -> Vec<ControllerId> {
         self.0.keys().copied().collect()
     }
 
-    pub(crate) fn hints(&self) -> impl Iterator<Item = Hint> {
+    pub(crate) fn hints(&self) -> impl Iterator<Item = StoreHint> {
         self.0.values().filter_map(|(_, mode)| serde_json::from_str(&mode.hint).ok())
     }
 
     /// Returns the highest store generation that any controller has used or reserved. The
     /// generation is a counter that increases with each mode switch or recovery.
-    pub(crate) fn generation(&self) -> u32 {
+    pub(crate) fn highest_generation(&self) -> u32 {
         self.hints().map(|hint| hint.generation.max(hint.lost_before)).max().unwrap_or(0)
     }
 
-    pub(crate) fn active(&self) -> Option<&DescribeModeReply> {
-        let generation = self.generation();
+    pub(crate) fn active_controller(&self) -> Option<&DescribeModeReply> {
+        let generation = self.highest_generation();
         let active =
             self.0.values().filter(|(view, mode)| mode.active && view.generation >= generation);
         active.max_by_key(|(view, _)| view.epoch.map(|it| it.term)).map(|(_, mode)| mode)
@@ -65,7 +65,7 @@ impl Quorum {
 
     /// The voters, according to the active controller.
     pub(crate) fn voters(&self) -> Vec<ControllerId> {
-        let view = self.active().and_then(|it| self.0.get(&it.answered_by));
+        let view = self.active_controller().and_then(|it| self.0.get(&it.answered_by));
         let members = view.into_iter().flat_map(|(view, _)| &view.members);
         members.filter(|it| it.voter).map(|it| it.id).collect()
     }
@@ -78,7 +78,7 @@ impl Quorum {
 
     /// The controller that a majority of the voters reports as active. A minority is not enough: it
     /// cannot hold an election, so it may still report a dead leader.
-    pub(crate) fn followed(&self) -> Option<ControllerId> {
+    pub(crate) fn majority_leader(&self) -> Option<ControllerId> {
         let followers = || {
             self.0.values().map(|(view, _)| view).filter(|view| {
                 view.active_id >= 0
@@ -102,7 +102,7 @@ impl Cluster {
         client.map_err(|error| Status::unavailable(error.to_string()))
     }
 
-    pub(crate) async fn describe(&self) -> Quorum {
+    pub(crate) async fn describe(&self) -> QuorumStatus {
         let describe = |id: ControllerId| async move {
             let mut client = self.connect(id).await.ok()?;
             let cluster_id = self.cluster_id.clone();
@@ -113,13 +113,13 @@ impl Cluster {
             (view.answered_by == id).then_some((id, (view, mode.into_inner())))
         };
         let requests = self.controllers.keys().map(|id| timeout(DESCRIBE_TIMEOUT, describe(*id)));
-        Quorum(join_all(requests).await.into_iter().flatten().flatten().collect())
+        QuorumStatus(join_all(requests).await.into_iter().flatten().flatten().collect())
     }
 
     pub(crate) async fn wait_for_active(&self) -> Result<DescribeModeReply, Error> {
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         while Instant::now() < deadline {
-            if let Some(active) = self.describe().await.active() {
+            if let Some(active) = self.describe().await.active_controller() {
                 return Ok(active.clone());
             }
             sleep(POLL_INTERVAL).await;

@@ -17,9 +17,9 @@ mod survey;
 mod tests;
 mod topics;
 
-pub use access::OmittedAccess;
+pub use access::OmittedAccessChange;
 pub use cluster::{Cluster, add_voter};
 pub use error::Error;
-pub use plan::{CopySummary, Export, Options, Plan, Waiting};
+pub use plan::{CopySummary, ExportedMetadata, Options, Plan, WaitingPartition};
 pub use run::{Operator, Report, Unattended, recover};
 pub use topics::{OmittedConfig, OmittedTopic, RestoredTopic};

@@ -12,14 +12,14 @@ use mutants::Mutant;
 use serde::Serialize;
 
 use crate::Error;
-use crate::access::{self, OmittedAccess};
-use crate::survey::Survey;
+use crate::access::{self, OmittedAccessChange};
+use crate::survey::SurvivingMetadata;
 use crate::topics::{self, OmittedConfig, OmittedTopic, RestoredTopic};
 use metadata_copy::{ImageCopy, Origin};
 
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    pub export: Option<Export>,
+    pub export: Option<ExportedMetadata>,
     /// The name of the metadata copy to recover from, instead of the best one. If it is set, even
     /// an intact store is replaced.
     pub copy: Option<String>,
@@ -28,7 +28,7 @@ pub struct Options {
 }
 
 #[derive(Clone, Debug)]
-pub struct Export {
+pub struct ExportedMetadata {
     pub name: String,
     pub position: Position,
     pub image: ClusterImage,
@@ -47,9 +47,9 @@ pub struct Plan {
     pub restored_topics: Vec<RestoredTopic>,
     pub omitted_topics: Vec<OmittedTopic>,
     pub omitted_configs: Vec<OmittedConfig>,
-    pub omitted_access: Vec<OmittedAccess>,
+    pub omitted_access: Vec<OmittedAccessChange>,
     /// Partitions that get no leader unless the operator accepts data loss.
-    pub waiting: Vec<Waiting>,
+    pub waiting: Vec<WaitingPartition>,
     #[serde(skip)]
     pub(crate) source: ImageCopy,
     /// The metadata to recover from, with the topics that were restored from logs added.
@@ -74,13 +74,13 @@ pub struct CopySummary {
 /// A leaderless partition, and the brokers whose logs are needed before a leader can be elected
 /// cleanly.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub struct Waiting {
+pub struct WaitingPartition {
     pub topic: Arc<str>,
     pub partition: i32,
     pub brokers: Vec<BrokerId>,
 }
 
-impl Waiting {
+impl WaitingPartition {
     pub(crate) fn new(partition: &Partition, mut brokers: Vec<BrokerId>) -> Self {
         brokers.sort_unstable();
         Self { topic: partition.id.topic.clone(), partition: partition.id.partition, brokers }
@@ -89,29 +89,35 @@ impl Waiting {
 
 impl Plan {
     pub(crate) fn new(
-        survey: &Survey,
+        survey: &SurvivingMetadata,
         controllers: &[ControllerId],
         copy: Option<&str>,
     ) -> Result<Self, Error> {
-        let best = choose(survey, copy)?;
-        let intact =
-            survey.served().filter(|served| copy.is_none() && is_intact(survey, served, best));
+        let best = choose_source_copy(survey, copy)?;
+        let intact = survey
+            .served_image()
+            .filter(|served| copy.is_none() && is_store_intact(survey, served, best));
         let (source, replaces_store) = (intact.unwrap_or(best), intact.is_none());
-        let (restored_topics, omitted_topics) = topics::missing(survey, source, replaces_store);
+        let (restored_topics, omitted_topics) =
+            topics::find_missing_topics(survey, source, replaces_store);
         let mut image = ClusterImage::clone(&source.image);
         for topic in &restored_topics {
             topic.request.records(&image).iter().for_each(|record| image.apply(record));
         }
         if replaces_store {
             add_brokers(&mut image, survey, source);
-            distrust_partitions(&mut image, survey, source);
+            clear_isrs(&mut image, survey, source);
             raise_counters(&mut image, survey);
         }
-        let reports = survey.reports();
+        let reports = survey.log_reports();
         let waiting = image.partitions.values().filter_map(|partition| {
-            let brokers =
-                blockers(&image, image.topics.get(&partition.id.topic)?.id, partition, &reports);
-            (!brokers.is_empty()).then(|| Waiting::new(partition, brokers))
+            let brokers = blocking_brokers(
+                &image,
+                image.topics.get(&partition.id.topic)?.id,
+                partition,
+                &reports,
+            );
+            (!brokers.is_empty()).then(|| WaitingPartition::new(partition, brokers))
         });
         Ok(Self {
             replaces_store,
@@ -130,7 +136,7 @@ impl Plan {
             restored_topics,
             omitted_topics,
             omitted_configs: topics::omitted_configs(survey, source),
-            omitted_access: access::omitted(survey, source),
+            omitted_access: access::omitted_changes(survey, source),
             waiting: waiting.collect(),
             source: source.clone(),
             image,
@@ -140,7 +146,7 @@ impl Plan {
     /// Whether this recovery plan told the operator that the partition's log is unavailable on each
     /// of `brokers`, because the log is missing or the broker does not respond. This can be false
     /// despite a loss, because a broker may discover a missing log only after the recovery.
-    pub(crate) fn shows_loss(&self, partition: &Partition, brokers: &[BrokerId]) -> bool {
+    pub(crate) fn reports_log_loss(&self, partition: &Partition, brokers: &[BrokerId]) -> bool {
         let key = (&partition.id.topic, partition.id.partition);
         self.waiting.binary_search_by_key(&key, |it| (&it.topic, it.partition)).is_ok_and(|index| {
             brokers.iter().all(|id| {
@@ -165,9 +171,12 @@ impl Plan {
 /// that equals or extends the metadata of the most brokers, because brokers hold the data. Choosing
 /// the highest epoch and offset would be unsafe, since an empty or restored store may have the
 /// highest.
-fn choose<'a>(survey: &'a Survey, name: Option<&str>) -> Result<&'a ImageCopy, Error> {
+fn choose_source_copy<'a>(
+    survey: &'a SurvivingMetadata,
+    name: Option<&str>,
+) -> Result<&'a ImageCopy, Error> {
     if let Some(name) = name {
-        if survey.copies.contains_key(&(Origin::Logs, -1)) && survey.reports().is_empty() {
+        if survey.copies.contains_key(&(Origin::Logs, -1)) && survey.log_reports().is_empty() {
             return Err(Error::NoCopy);
         }
         return survey.images().find(|it| it.name() == name).ok_or_else(|| Error::UnknownCopy {
@@ -180,8 +189,9 @@ fn choose<'a>(survey: &'a Survey, name: Option<&str>) -> Result<&'a ImageCopy, E
         // Rank each copy of the metadata by the number of servers whose metadata it equals or
         // extends. Ignore servers whose metadata has no topics, because they have no data to lose.
         let with_topics = || survey.images().filter(|it| !it.image.topics.is_empty());
-        let continued =
-            |origin| with_topics().filter(|it| it.origin == origin && copy.continues(it)).count();
+        let continued = |origin| {
+            with_topics().filter(|it| it.origin == origin && copy.descends_from(it)).count()
+        };
         let votes = [Origin::Broker, Origin::Export, Origin::Memory].map(continued);
         let is_trusted = !is_rejected || copy.origin != Origin::Store;
         (votes, !copy.image.brokers.is_empty(), is_trusted, copy.position, copy.origin)
@@ -191,25 +201,25 @@ fn choose<'a>(survey: &'a Survey, name: Option<&str>) -> Result<&'a ImageCopy, E
     let is_usable = |it: &&ImageCopy| {
         !it.image.brokers.is_empty()
             || it.origin == Origin::Export
-            || survey.brokers().next().is_some()
+            || survey.broker_copies().next().is_some()
     };
     best.filter(is_usable).ok_or(Error::NoCopy)
 }
 
-fn is_intact(survey: &Survey, served: &ImageCopy, best: &ImageCopy) -> bool {
+fn is_store_intact(survey: &SurvivingMetadata, served: &ImageCopy, best: &ImageCopy) -> bool {
     let stored = survey.copies.get(&(Origin::Store, served.node));
     let is_edited = stored
         .is_some_and(|it| it.position == served.position && it.fingerprint != served.fingerprint);
     let mut exports = survey.images().filter(|it| it.origin == Origin::Export);
-    !is_edited && served.continues(best) && exports.all(|it| served.continues(it))
+    !is_edited && served.descends_from(best) && exports.all(|it| served.descends_from(it))
 }
 
 /// Adds to `image` the brokers that registered after `source`, the metadata chosen for the
 /// recovery, was written. Partitions may have been reassigned to those brokers.
-fn add_brokers(image: &mut ClusterImage, survey: &Survey, source: &ImageCopy) {
+fn add_brokers(image: &mut ClusterImage, survey: &SurvivingMetadata, source: &ImageCopy) {
     let newer = survey
         .images()
-        .filter(|it| is_same_store(&it.image, &source.image) && !source.continues(it));
+        .filter(|it| is_same_store(&it.image, &source.image) && !source.descends_from(it));
     for broker in newer.flat_map(|it| it.image.brokers.values()) {
         if !image.brokers.contains_key(&broker.id) {
             image.apply(&Record::Broker(Broker { fenced: true, ..Broker::clone(broker) }));
@@ -223,12 +233,12 @@ fn add_brokers(image: &mut ClusterImage, survey: &Survey, source: &ImageCopy) {
 /// recovered), the replica list may be incomplete. The last known leader is then cleared too, which
 /// makes the election wait for all brokers. Otherwise the replica list is complete, because a new
 /// replica can fetch only from a leader whose metadata lists it.
-fn distrust_partitions(image: &mut ClusterImage, survey: &Survey, source: &ImageCopy) {
+fn clear_isrs(image: &mut ClusterImage, survey: &SurvivingMetadata, source: &ImageCopy) {
     let is_covered = |it: &&ImageCopy| {
-        it.position.epoch.generation == source.position.epoch.generation && source.continues(it)
+        it.position.epoch.generation == source.position.epoch.generation && source.descends_from(it)
     };
     let covered: BTreeSet<BrokerId> =
-        survey.brokers().filter(is_covered).map(|it| it.node).collect();
+        survey.broker_copies().filter(is_covered).map(|it| it.node).collect();
     for before in image.partitions.clone().values() {
         let mut after = before.without_isr();
         if !after.replicas.iter().all(|id| covered.contains(id)) {
@@ -247,7 +257,7 @@ fn distrust_partitions(image: &mut ClusterImage, survey: &Survey, source: &Image
 
 /// Raises the producer id, broker epoch and feature level counters to the highest values in any
 /// copy of the metadata. Ids and epochs are then never reused, and feature levels never decrease.
-fn raise_counters(image: &mut ClusterImage, survey: &Survey) {
+fn raise_counters(image: &mut ClusterImage, survey: &SurvivingMetadata) {
     let images = || survey.images().map(|it| &*it.image);
     if let Some(ids) = images().filter_map(|it| it.producer_ids.as_deref()).max_by_key(|it| it.next)
     {
@@ -265,7 +275,7 @@ fn raise_counters(image: &mut ClusterImage, survey: &Survey) {
 }
 
 /// Returns the brokers whose logs a partition needs before it can elect a leader cleanly.
-fn blockers(
+fn blocking_brokers(
     image: &ClusterImage,
     topic_id: Uuid,
     partition: &Partition,
@@ -299,9 +309,9 @@ fn summary(copy: &ImageCopy, source: &ImageCopy) -> CopySummary {
         "same"
     } else if copy.origin == Origin::Superseded {
         "superseded"
-    } else if source.continues(copy) {
+    } else if source.descends_from(copy) {
         "older"
-    } else if copy.continues(source) {
+    } else if copy.descends_from(source) {
         "newer"
     } else if is_same_store(&copy.image, &source.image) {
         "diverged"

@@ -4,18 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use metadata::log_report::{self, LogReport, LogReports, Verdict};
-use metadata::recovery::{RestoreTopic, Step, first_epoch};
+use metadata::log_report::{self, ElectionDecision, LogReport, LogReports};
+use metadata::recovery::{RestoreTopic, Step, first_recovered_epoch};
 use metadata::unclean_recovery::required_replicas;
 use metadata::{BrokerId, ControllerId, Mode, Uuid};
 use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::Error;
-use crate::access::OmittedAccess;
+use crate::access::OmittedAccessChange;
 use crate::cluster::{Cluster, add_voter};
-use crate::plan::{CopySummary, Options, Plan, Waiting};
-use crate::survey::{Survey, settled_quorum};
+use crate::plan::{CopySummary, Options, Plan, WaitingPartition};
+use crate::survey::{SurvivingMetadata, wait_for_stable_quorum};
 use crate::topics::{OmittedConfig, OmittedTopic, RestoredTopic};
 use metadata_copy::{ImageCopy, Origin};
 
@@ -72,9 +72,9 @@ pub struct Report {
     pub restored_topics: Vec<RestoredTopic>,
     pub omitted_topics: Vec<OmittedTopic>,
     pub omitted_configs: Vec<OmittedConfig>,
-    pub omitted_access: Vec<OmittedAccess>,
+    pub omitted_access: Vec<OmittedAccessChange>,
     /// Partitions that are still offline.
-    pub waiting: Vec<Waiting>,
+    pub waiting: Vec<WaitingPartition>,
 }
 
 /// Replaces a metadata store that is lost or conflicts with the brokers' metadata, and brings
@@ -87,9 +87,9 @@ pub async fn recover(
     let export = export_copy(cluster, options)?;
     operator.progress("checking the controllers");
     let mut recovery =
-        Recovery { cluster, options, operator, survey: Survey::take(cluster).await? };
-    let logs =
-        Some(ImageCopy::of_logs(&cluster.cluster_id)).filter(|it| Some(it.name()) == options.copy);
+        Recovery { cluster, options, operator, survey: SurvivingMetadata::gather(cluster).await? };
+    let logs = Some(ImageCopy::empty_for_log_recovery(&cluster.cluster_id))
+        .filter(|it| Some(it.name()) == options.copy);
     export.into_iter().chain(logs).for_each(|copy| recovery.survey.add(copy));
     recovery.operator.progress("collecting the brokers' metadata and logs");
     let mut plan = recovery.plan(&[]).await?;
@@ -137,18 +137,18 @@ struct Recovery<'a, O> {
     cluster: &'a Cluster,
     options: &'a Options,
     operator: &'a mut O,
-    survey: Survey,
+    survey: SurvivingMetadata,
 }
 
 impl<O: Operator> Recovery<'_, O> {
     async fn plan(&mut self, silent: &[BrokerId]) -> Result<Plan, Error> {
-        let was_active = self.survey.quorum.active().is_some();
-        self.survey.collect(self.cluster, silent).await?;
-        if was_active && self.survey.quorum.active().is_none() {
+        let was_active = self.survey.quorum.active_controller().is_some();
+        self.survey.collect_broker_copies(self.cluster, silent).await?;
+        if was_active && self.survey.quorum.active_controller().is_none() {
             // Wait for any controller election, so that a failover is not mistaken for a lost
             // store.
-            self.survey.quorum = settled_quorum(self.cluster).await?;
-            self.survey.collect(self.cluster, silent).await?;
+            self.survey.quorum = wait_for_stable_quorum(self.cluster).await?;
+            self.survey.collect_broker_copies(self.cluster, silent).await?;
         }
         self.survey.read_stores(self.cluster).await?;
         let controllers: Vec<ControllerId> = self.cluster.controllers.keys().copied().collect();
@@ -168,21 +168,21 @@ impl<O: Operator> Recovery<'_, O> {
     }
 
     async fn replace_store(&mut self, confirmed: Plan) -> Result<Plan, Error> {
-        let (cluster, running) = (self.cluster, self.survey.quorum.running());
+        let (cluster, running) = (self.cluster, self.survey.quorum.running_controllers());
         let old = &self.survey.old_controllers;
         let first = running.iter().map(|id| (old.contains(id), *id)).min();
         let (is_old, first) = first.ok_or(Error::NoController)?;
         if is_old && !self.options.accept_data_loss {
             return Err(Error::OldControllers);
         }
-        let used = self.survey.quorum.generation();
+        let used = self.survey.quorum.highest_generation();
         // Fence the old metadata store, so that it commits nothing even if it comes back online.
         // The metadata that `refresh` collects below is then final.
         cluster.abandon_stores(&running, next_generation(&self.survey, used)).await?;
         self.survey.quorum.0.values_mut().for_each(|(_, mode)| mode.active = false);
         let plan = self.refresh(&confirmed).await?;
         let (generation, running) =
-            (next_generation(&self.survey, used), self.survey.quorum.running());
+            (next_generation(&self.survey, used), self.survey.quorum.running_controllers());
         cluster.abandon_stores(&running, generation).await?;
 
         self.operator.progress(&format!("bootstrapping a new quorum on controller {first}"));
@@ -199,7 +199,7 @@ impl<O: Operator> Recovery<'_, O> {
     async fn repair_partitions(&mut self, plan: &Plan) -> Result<(), Error> {
         let (active, image) = (plan.source.node, &plan.image);
         let now = UNIX_EPOCH.elapsed().unwrap_or_default();
-        let epoch = first_epoch(plan.source.position.epoch.generation, now);
+        let epoch = first_recovered_epoch(plan.source.position.epoch.generation, now);
         for topic in &plan.restored_topics {
             let request = RestoreTopic { epoch, ..topic.request.clone() };
             self.cluster.submit(active, Step::Restore(request)).await?;
@@ -207,8 +207,8 @@ impl<O: Operator> Recovery<'_, O> {
         if !self.options.accept_data_loss {
             return Ok(());
         }
-        let reports = self.survey.reports();
-        for Waiting { topic, partition, .. } in &plan.waiting {
+        let reports = self.survey.log_reports();
+        for WaitingPartition { topic, partition, .. } in &plan.waiting {
             // Clear the ISR and ELR to allow an unclean election, but only if a replica is running.
             if let Some(state) = image.partition(topic, *partition)
                 && !state.awaits_log_ends()
@@ -225,19 +225,19 @@ impl<O: Operator> Recovery<'_, O> {
     /// Waits for the clean leader elections, which the controller performs by itself. Also requests
     /// the unclean elections that the operator has accepted. Returns the partitions that remain
     /// offline.
-    async fn elect_leaders(&mut self, plan: &Plan) -> Result<Vec<Waiting>, Error> {
+    async fn elect_leaders(&mut self, plan: &Plan) -> Result<Vec<WaitingPartition>, Error> {
         let (accept, silent) = (self.options.accept_data_loss, &plan.silent_brokers);
         let deadline = Instant::now() + ELECTION_TIMEOUT;
         loop {
             self.cluster.wait_for_active().await?;
-            self.survey.collect(self.cluster, silent).await?;
+            self.survey.collect_broker_copies(self.cluster, silent).await?;
             let is_late = Instant::now() >= deadline;
-            let (active, image) = match self.survey.served() {
+            let (active, image) = match self.survey.served_image() {
                 Some(served) => (served.node, served.image.clone()),
                 None if is_late => return Err(Error::NoActiveController),
                 None => continue,
             };
-            let reports = self.survey.reports();
+            let reports = self.survey.log_reports();
             let (mut waiting, mut electable, mut is_pending) = (Vec::new(), Vec::new(), false);
             for partition in image.leaderless.iter().filter_map(|id| image.partitions.get(id)) {
                 let Some(topic) = image.topics.get(&partition.id.topic) else { continue };
@@ -246,8 +246,8 @@ impl<O: Operator> Recovery<'_, O> {
                 let mut is_accepted = false;
                 let verdict = match partition.awaits_log_ends() {
                     true => match elect(false) {
-                        Verdict::Blocked(brokers)
-                            if accept && plan.shows_loss(partition, &brokers) =>
+                        ElectionDecision::Blocked(brokers)
+                            if accept && plan.reports_log_loss(partition, &brokers) =>
                         {
                             is_accepted = true;
                             elect(true)
@@ -260,25 +260,25 @@ impl<O: Operator> Recovery<'_, O> {
                         if brokers.is_empty() {
                             brokers.extend(partition.isr.iter().chain(&partition.elr).copied());
                         }
-                        Verdict::Blocked(brokers)
+                        ElectionDecision::Blocked(brokers)
                     }
                 };
                 let brokers = match verdict {
-                    Verdict::Change(_) => {
+                    ElectionDecision::Change(_) => {
                         is_pending = true;
                         electable.extend(is_accepted.then_some((topic.id, partition.id.partition)));
                         partition.replicas.clone()
                     }
-                    Verdict::Pending(brokers) => {
+                    ElectionDecision::Pending(brokers) => {
                         // Keep polling if a broker that the election waits for is running. Also
                         // keep polling if the operator accepts data loss, because an unclean
                         // election must wait until unresponsive brokers are fenced.
                         is_pending |= accept || brokers.iter().any(|id| reports.contains_key(id));
                         brokers
                     }
-                    Verdict::Blocked(brokers) => brokers,
+                    ElectionDecision::Blocked(brokers) => brokers,
                 };
-                waiting.push(Waiting::new(partition, brokers.to_vec()));
+                waiting.push(WaitingPartition::new(partition, brokers.to_vec()));
             }
             if is_late || !is_pending {
                 return Ok(waiting);
@@ -293,13 +293,13 @@ impl<O: Operator> Recovery<'_, O> {
         let (quorum, source) = (&self.survey.quorum, &plan.source);
         let export = self.options.export.as_ref().filter(|_| source.origin == Origin::Export);
         let hint = quorum.hints().max_by_key(|hint| hint.generation);
-        let active = quorum.active();
+        let active = quorum.active_controller();
         Report {
             result: "recovered",
             mode: hint.map_or(Mode::Raft, |hint| hint.home.mode()),
-            generation: quorum.generation(),
+            generation: quorum.highest_generation(),
             store_replaced: plan.replaces_store,
-            from: export.map_or_else(|| source.owner(), |it| it.name.clone()),
+            from: export.map_or_else(|| source.describe_origin(), |it| it.name.clone()),
             offset: source.position.offset,
             topics: plan.image.topics.len(),
             partitions: plan.image.partitions.len(),
@@ -328,7 +328,7 @@ impl<O: Operator> Recovery<'_, O> {
 
 /// Returns an unused generation number for the metadata store that the recovery creates. `used` is
 /// the highest one that the controllers knew before the recovery.
-pub(crate) fn next_generation(survey: &Survey, used: u32) -> u32 {
+pub(crate) fn next_generation(survey: &SurvivingMetadata, used: u32) -> u32 {
     let generations = survey.images().flat_map(|copy| {
         [copy.position.epoch.generation, copy.image.mode.as_ref().map_or(0, |it| it.generation)]
     });

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use crate::Error;
-use crate::cluster::{Cluster, POLL_INTERVAL, Quorum};
+use crate::cluster::{Cluster, POLL_INTERVAL, QuorumStatus};
 use metadata_copy::{ImageCopy, Origin};
 
 /// How long to wait for a controller election to finish. After this time, an intact metadata store
@@ -25,8 +25,8 @@ const BROKER_TIMEOUT: Duration = Duration::from_secs(5);
 const COLLECT_MS: u32 = 2000;
 
 #[derive(Debug, Default)]
-pub(crate) struct Survey {
-    pub(crate) quorum: Quorum,
+pub(crate) struct SurvivingMetadata {
+    pub(crate) quorum: QuorumStatus,
     /// The latest copy of the metadata from each origin and node.
     pub(crate) copies: BTreeMap<(Origin, i32), ImageCopy>,
     /// Whether a controller has found that its store conflicts with metadata that servers have
@@ -38,9 +38,9 @@ pub(crate) struct Survey {
     pub(crate) old_controllers: BTreeSet<ControllerId>,
 }
 
-impl Survey {
-    pub(crate) async fn take(cluster: &Cluster) -> Result<Self, Error> {
-        let mut survey = Self { quorum: settled_quorum(cluster).await?, ..Self::default() };
+impl SurvivingMetadata {
+    pub(crate) async fn gather(cluster: &Cluster) -> Result<Self, Error> {
+        let mut survey = Self { quorum: wait_for_stable_quorum(cluster).await?, ..Self::default() };
         survey.read_stores(cluster).await?;
         Ok(survey)
     }
@@ -49,7 +49,7 @@ impl Survey {
     /// late.
     pub(crate) async fn read_stores(&mut self, cluster: &Cluster) -> Result<(), Error> {
         self.store_rejected |= self.quorum.is_halted();
-        let mut unread = self.quorum.running();
+        let mut unread = self.quorum.running_controllers();
         unread.retain(|id| self.read.insert(*id));
         let stores = unread.into_iter().map(|id| cluster.read_copies(id, 0, false));
         for copy in try_join_all(stores).await?.into_iter().flatten() {
@@ -69,26 +69,29 @@ impl Survey {
     }
 
     /// The copies of the metadata that may have changes which `source` lacks.
-    pub(crate) fn possibly_newer(&self, source: &ImageCopy) -> impl Iterator<Item = &ImageCopy> {
-        self.images().filter(|it| it.origin == Origin::Superseded || !source.continues(it))
+    pub(crate) fn possibly_newer_copies(
+        &self,
+        source: &ImageCopy,
+    ) -> impl Iterator<Item = &ImageCopy> {
+        self.images().filter(|it| it.origin == Origin::Superseded || !source.descends_from(it))
     }
 
-    pub(crate) fn brokers(&self) -> impl Iterator<Item = &ImageCopy> {
+    pub(crate) fn broker_copies(&self) -> impl Iterator<Item = &ImageCopy> {
         self.copies.values().filter(|it| it.origin == Origin::Broker)
     }
 
-    pub(crate) fn reports(&self) -> LogReports {
-        self.brokers().filter_map(|it| Some((it.node, it.logs.clone()?))).collect()
+    pub(crate) fn log_reports(&self) -> LogReports {
+        self.broker_copies().filter_map(|it| Some((it.node, it.logs.clone()?))).collect()
     }
 
     /// The image that the active controller serves.
-    pub(crate) fn served(&self) -> Option<&ImageCopy> {
-        self.copies.get(&(Origin::Memory, self.quorum.active()?.answered_by))
+    pub(crate) fn served_image(&self) -> Option<&ImageCopy> {
+        self.copies.get(&(Origin::Memory, self.quorum.active_controller()?.answered_by))
     }
 
     /// Requests every broker's copy of the metadata, and waits for all but the `silent` brokers,
     /// which did not respond before.
-    pub(crate) async fn collect(
+    pub(crate) async fn collect_broker_copies(
         &mut self,
         cluster: &Cluster,
         silent: &[BrokerId],
@@ -101,13 +104,13 @@ impl Survey {
         // a controller.
         let earliest = Instant::now() + 5 * POLL_INTERVAL;
         while Instant::now() < deadline {
-            for id in self.quorum.running() {
+            for id in self.quorum.running_controllers() {
                 let request = CollectCopiesRequest {
                     collection,
                     received: received.clone(),
                     ..Default::default()
                 };
-                for copy in self.request(cluster, id, request).await? {
+                for copy in self.request_copies(cluster, id, request).await? {
                     if copy.origin == Origin::Broker && !received.contains(&copy.node) {
                         received.push(copy.node);
                         deadline = Instant::now() + BROKER_TIMEOUT;
@@ -127,16 +130,16 @@ impl Survey {
         // Read the active controller's metadata last. Otherwise a broker could report newer
         // metadata, and make a healthy store look outdated.
         self.quorum = cluster.describe().await;
-        if let Some(active) = self.quorum.active().map(|it| it.answered_by) {
+        if let Some(active) = self.quorum.active_controller().map(|it| it.answered_by) {
             let request = CollectCopiesRequest { published: true, ..Default::default() };
-            for copy in self.request(cluster, active, request).await? {
+            for copy in self.request_copies(cluster, active, request).await? {
                 self.add(copy);
             }
         }
         Ok(())
     }
 
-    async fn request(
+    async fn request_copies(
         &mut self,
         cluster: &Cluster,
         id: ControllerId,
@@ -155,13 +158,13 @@ impl Survey {
 
 /// Waits until the controllers' responses show reliably whether there is an active controller. A
 /// controller that has just lost its metadata store may briefly still report itself as active.
-pub(crate) async fn settled_quorum(cluster: &Cluster) -> Result<Quorum, Error> {
+pub(crate) async fn wait_for_stable_quorum(cluster: &Cluster) -> Result<QuorumStatus, Error> {
     let start = Instant::now();
     let mut leaderless_since = start;
     loop {
         let quorum = cluster.describe().await;
-        let unreachable = quorum.followed().filter(|id| !quorum.0.contains_key(id));
-        if quorum.active().is_some() || unreachable.is_some() {
+        let unreachable = quorum.majority_leader().filter(|id| !quorum.0.contains_key(id));
+        if quorum.active_controller().is_some() || unreachable.is_some() {
             leaderless_since = Instant::now();
             if start.elapsed() >= ELECTION_TIMEOUT {
                 return unreachable.map_or(Ok(quorum), |id| Err(Error::LeaderUnreachable(id)));

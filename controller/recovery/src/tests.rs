@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use grpc::{DescribeModeReply, DescribeQuorumReply, QuorumMember};
 use metadata::contract::partition;
-use metadata::identity::{self, Mark, StoreState};
+use metadata::identity::{self, SeenMetadata, StoreState};
 use metadata::log_report::{
-    self, LogEnd, LogReport, LogReports, LogState, OpenLog, ReplicaLog, Retention, Verdict,
+    self, ElectionDecision, LogEnd, LogReport, LogReports, LogState, OpenLogState, ReplicaLog,
+    Retention,
 };
 use metadata::recovery::{RestoreTopic, Step};
 use metadata::{
@@ -19,9 +20,9 @@ use security::{
     AclEntry, Operation, PatternType, Permission, Principal, ResourcePattern, ResourceType,
 };
 
-use crate::cluster::Quorum;
+use crate::cluster::QuorumStatus;
 use crate::run::next_generation;
-use crate::survey::Survey;
+use crate::survey::SurvivingMetadata;
 use crate::{Error, Plan};
 use metadata_copy::{ImageCopy, Origin};
 
@@ -76,7 +77,12 @@ fn report(broker: i32, logs: &[(TestTopic, i32, LogState)]) -> Arc<LogReport> {
     Arc::new(LogReport { broker_epoch: broker.into(), logs: logs.collect() })
 }
 
-fn of_broker(id: i32, offset: u64, known: &[TestTopic], on_disk: &[(TestTopic, i32)]) -> ImageCopy {
+fn broker_copy(
+    id: i32,
+    offset: u64,
+    known: &[TestTopic],
+    on_disk: &[(TestTopic, i32)],
+) -> ImageCopy {
     let logs: Vec<_> =
         on_disk.iter().map(|&(topic, index)| (topic, index, LogState::Unopened)).collect();
     ImageCopy { logs: Some(report(id, &logs)), ..copy(Origin::Broker, id, offset, image(known)) }
@@ -84,8 +90,8 @@ fn of_broker(id: i32, offset: u64, known: &[TestTopic], on_disk: &[(TestTopic, i
 
 /// Builds the input to a recovery plan from these metadata copies. A controller that supplies a
 /// copy with `Origin::Memory` is marked as the active controller.
-fn survey(copies: impl IntoIterator<Item = ImageCopy>) -> Survey {
-    let mut survey = Survey::default();
+fn surviving_metadata(copies: impl IntoIterator<Item = ImageCopy>) -> SurvivingMetadata {
+    let mut survey = SurvivingMetadata::default();
     for copy in copies {
         if copy.origin == Origin::Memory {
             let mode =
@@ -98,7 +104,7 @@ fn survey(copies: impl IntoIterator<Item = ImageCopy>) -> Survey {
 }
 
 fn plan(copies: impl IntoIterator<Item = ImageCopy>) -> Plan {
-    Plan::new(&survey(copies), &[101], None).unwrap()
+    Plan::new(&surviving_metadata(copies), &[101], None).unwrap()
 }
 
 #[test]
@@ -120,17 +126,17 @@ fn the_newest_copy_of_the_brokers_history_is_chosen() {
         assert_eq!((plan.source.name().as_str(), plan.replaces_store), (expected, true), "{index}");
     }
     assert!(!plan([ours(Origin::Memory, 101, 9), ours(Origin::Broker, 1, 8)]).replaces_store);
-    assert!(matches!(Plan::new(&survey([empty()]), &[], None), Err(Error::NoCopy)));
+    assert!(matches!(Plan::new(&surviving_metadata([empty()]), &[], None), Err(Error::NoCopy)));
 }
 
 #[test]
-fn counters_and_generations_of_copies_that_are_not_chosen_are_skipped() {
+fn a_recovery_exceeds_the_counters_and_generations_of_unchosen_copies() {
     let mut newer = image(&[ORDERS]);
     newer.apply(&Record::ProducerIds(ProducerIds { next: 7000, broker: 1, broker_epoch: 1 }));
     newer.apply(&Record::from(Partition { leader_epoch: 70, ..partition("orders", 0, &[1, 2]) }));
     let mut newer = copy(Origin::Export, -1, 9, newer);
     newer.position.epoch.generation = 5;
-    let survey = survey([newer, copy(Origin::Store, 101, 5, image(&[ORDERS]))]);
+    let survey = surviving_metadata([newer, copy(Origin::Store, 101, 5, image(&[ORDERS]))]);
     let plan = Plan::new(&survey, &[], Some("controller-101")).unwrap();
     assert_eq!(plan.image.awaiting_log_ends().next().unwrap().1.leader_epoch, 70);
     assert_eq!(plan.image.producer_ids.unwrap().next, 7000);
@@ -140,7 +146,7 @@ fn counters_and_generations_of_copies_that_are_not_chosen_are_skipped() {
 
 #[test]
 fn topics_and_partitions_found_only_on_disk_are_restored() {
-    let plan = plan([of_broker(1, 9, &[ORDERS], &[(ORDERS, 0), (ORDERS, 2), (LATER, 0)])]);
+    let plan = plan([broker_copy(1, 9, &[ORDERS], &[(ORDERS, 0), (ORDERS, 2), (LATER, 0)])]);
     assert_eq!(plan.image.topics["orders"].partitions, 3);
     assert_eq!(plan.image.topics["later"].id, Uuid::from_u128(LATER.1));
     assert_eq!(plan.image.configs[&ConfigResource::Topic("later".into())]["retention.ms"], "-1");
@@ -151,7 +157,7 @@ fn topics_and_partitions_found_only_on_disk_are_restored() {
 #[test]
 fn internal_topics_are_restored_as_compacted() {
     for name in ["__consumer_offsets", "__transaction_state"] {
-        let plan = plan([of_broker(1, 9, &[ORDERS], &[(ORDERS, 0), ((name, 3), 0)])]);
+        let plan = plan([broker_copy(1, 9, &[ORDERS], &[(ORDERS, 0), ((name, 3), 0)])]);
         let configs = &plan.image.configs[&ConfigResource::Topic(name.into())];
         assert_eq!(configs["cleanup.policy"], "compact");
     }
@@ -161,23 +167,31 @@ fn internal_topics_are_restored_as_compacted() {
 fn without_any_copy_the_topics_are_rebuilt_from_the_logs_on_request() {
     let logs = Some(report(1, &[(ORDERS, 0, LogState::Unopened)]));
     let broker = ImageCopy { logs, ..copy(Origin::Broker, 1, 0, ClusterImage::default()) };
-    assert!(matches!(Plan::new(&survey([broker.clone()]), &[], None), Err(Error::NoCopy)));
-    let plan = Plan::new(&survey([broker, ImageCopy::of_logs("id")]), &[], Some("logs")).unwrap();
+    assert!(matches!(
+        Plan::new(&surviving_metadata([broker.clone()]), &[], None),
+        Err(Error::NoCopy)
+    ));
+    let plan = Plan::new(
+        &surviving_metadata([broker, ImageCopy::empty_for_log_recovery("id")]),
+        &[],
+        Some("logs"),
+    )
+    .unwrap();
     assert!(plan.replaces_store && plan.waiting.is_empty());
 
     let recovered =
         metadata::recovery::recovered_records(&plan.image, 3, std::time::Duration::ZERO);
     let recovered = ClusterImage::from_records(&recovered);
     assert_eq!(*recovered.awaiting_log_ends().next().unwrap().1.replicas, [1]);
-    let mark = Mark::of_logs(Vec::new(), [Uuid::from_u128(ORDERS.1)]);
+    let mark = SeenMetadata::from_logs(Vec::new(), [Uuid::from_u128(ORDERS.1)]);
     let position = Position { epoch: ControllerEpoch { generation: 3, term: 1 }, offset: 1 };
     identity::check(&mark, StoreState::new(position, &recovered)).unwrap();
 }
 
 #[test]
 fn a_deleted_topic_is_not_restored() {
-    let stale = || of_broker(2, 5, &[ORDERS, LATER], &[(LATER, 0)]);
-    let without_proof = plan([stale(), of_broker(1, 9, &[ORDERS], &[])]);
+    let stale = || broker_copy(2, 5, &[ORDERS, LATER], &[(LATER, 0)]);
+    let without_proof = plan([stale(), broker_copy(1, 9, &[ORDERS], &[])]);
     assert_eq!((without_proof.restored_topics.len(), without_proof.omitted_topics.len()), (0, 1));
 
     let mut deleted = image(&[ORDERS]);
@@ -195,33 +209,38 @@ fn a_deleted_topic_is_not_restored() {
 #[test]
 fn topics_of_an_export_are_restored_or_reported() {
     let export = || copy(Origin::Export, -1, 5, image(&[ORDERS, LATER]));
-    let with_logs = plan([export(), of_broker(1, 9, &[ORDERS], &[(LATER, 0)])]);
+    let with_logs = plan([export(), broker_copy(1, 9, &[ORDERS], &[(LATER, 0)])]);
     assert_eq!(with_logs.restored_topics[0].configuration_from.as_deref(), Some("export"));
-    let without = plan([export(), of_broker(1, 9, &[ORDERS], &[])]);
+    let without = plan([export(), broker_copy(1, 9, &[ORDERS], &[])]);
     assert!(without.omitted_topics[0].reason.contains("--use export"));
     assert!(!with_logs.is_covered_by(&without), "a late copy needs a new confirmation");
 }
 
 #[test]
 fn a_recreated_topic_takes_its_name_only_if_the_old_one_has_no_logs() {
-    let recreated = |id| of_broker(id, 9, &[ORDERS], &[(("orders", 7), 0)]);
+    let recreated = |id| broker_copy(id, 9, &[ORDERS], &[(("orders", 7), 0)]);
     assert_eq!(plan([recreated(1), recreated(2)]).image.topics["orders"].id, Uuid::from_u128(7));
     assert!(plan([recreated(1)]).omitted_topics[0].reason.contains("--as NAME"));
 }
 
 #[test]
-fn a_silent_broker_does_not_block_a_verified_assignment() {
-    let plan = plan([1, 2].map(|id| of_broker(id, 9, &[ORDERS], &[(ORDERS, 0)])));
+fn an_unresponsive_broker_does_not_block_a_verified_assignment() {
+    let plan = plan([1, 2].map(|id| broker_copy(id, 9, &[ORDERS], &[(ORDERS, 0)])));
     assert_eq!((plan.silent_brokers, plan.waiting), (vec![3], vec![]));
 }
 
 /// Plans a recovery with an intact metadata store, and returns the brokers that a leaderless
 /// partition waits for. The partition's only eligible replica is on broker 1, which shut down
 /// uncleanly. `logs` lists the partition's log state on each broker, starting with broker 1.
-fn waiting_for(states: ReplicaStates, logs: &[LogState]) -> Vec<i32> {
+fn blocking_brokers(states: ReplicaStates, logs: &[LogState]) -> Vec<i32> {
     let mut image = image(&[ORDERS]);
     let (elr, states) = (vec![1].into(), states.into());
-    image.apply(&Record::from(Partition { elr, last_known_leader: None, states, ..awaiting() }));
+    image.apply(&Record::from(Partition {
+        elr,
+        last_known_leader: None,
+        states,
+        ..partition_awaiting_log_ends()
+    }));
     let brokers = (1..).zip(logs).map(|(id, log)| ImageCopy {
         logs: Some(report(id, &[(ORDERS, 0, *log)])),
         ..copy(Origin::Broker, id, 9, image.clone())
@@ -234,22 +253,22 @@ fn waiting_for(states: ReplicaStates, logs: &[LogState]) -> Vec<i32> {
 #[test]
 fn the_plan_names_an_offline_last_replica_and_a_missing_member_of_the_last_known_elr() {
     let offline = ReplicaStates { offline: vec![1], ..Default::default() };
-    assert_eq!(waiting_for(offline, &[LogState::Offline, open(0, 10)]), [1]);
+    assert_eq!(blocking_brokers(offline, &[LogState::Offline, open_log(0, 10)]), [1]);
     let remembered = ReplicaStates { last_known_elr: vec![2], ..Default::default() };
-    assert_eq!(waiting_for(remembered.clone(), &[open(0, 10)]), [2]);
-    assert!(waiting_for(remembered, &[open(0, 10), open(0, 10)]).is_empty());
+    assert_eq!(blocking_brokers(remembered.clone(), &[open_log(0, 10)]), [2]);
+    assert!(blocking_brokers(remembered, &[open_log(0, 10), open_log(0, 10)]).is_empty());
     assert!(
-        waiting_for(ReplicaStates::default(), &[open(0, 10)]).is_empty(),
+        blocking_brokers(ReplicaStates::default(), &[open_log(0, 10)]).is_empty(),
         "the timeout applies"
     );
 }
 
-fn awaiting() -> Partition {
+fn partition_awaiting_log_ends() -> Partition {
     Partition { leader_epoch: 50, ..partition("orders", 0, &[1, 2]).without_isr() }
 }
 
-fn open(epoch: impl Into<Option<i32>>, offset: i64) -> LogState {
-    LogState::Open(OpenLog {
+fn open_log(epoch: impl Into<Option<i32>>, offset: i64) -> LogState {
+    LogState::Open(OpenLogState {
         leader_epoch: 50,
         end: LogEnd { epoch: epoch.into(), offset },
         ..Default::default()
@@ -258,7 +277,7 @@ fn open(epoch: impl Into<Option<i32>>, offset: i64) -> LogState {
 
 /// Runs an election in which brokers 1, 2 and so on report the log `states`. The other brokers are
 /// fenced.
-fn elect(partition: &Partition, states: &[LogState], accept_data_loss: bool) -> Verdict {
+fn elect(partition: &Partition, states: &[LogState], accept_data_loss: bool) -> ElectionDecision {
     let reports: LogReports =
         (1..).zip(states).map(|(id, it)| (id, report(id, &[(ORDERS, 0, *it)]))).collect();
     let mut image = image(&[ORDERS]);
@@ -266,37 +285,37 @@ fn elect(partition: &Partition, states: &[LogState], accept_data_loss: bool) -> 
     log_report::elect(&image, Uuid::from_u128(ORDERS.1), partition, &reports, accept_data_loss)
 }
 
-fn changed(verdict: Verdict) -> Partition {
-    let Verdict::Change(after) = verdict else { panic!("{verdict:?}") };
+fn expect_changed_partition(verdict: ElectionDecision) -> Partition {
+    let ElectionDecision::Change(after) = verdict else { panic!("{verdict:?}") };
     after
 }
 
 #[test]
 fn the_most_complete_log_leads() {
-    let corrupt = LogState::Open(OpenLog {
+    let corrupt = LogState::Open(OpenLogState {
         leader_epoch: 50,
         end: LogEnd { epoch: Some(1), offset: 10 },
         corrupt: true,
         ..Default::default()
     });
-    let trimmed = LogState::Open(OpenLog {
+    let trimmed = LogState::Open(OpenLogState {
         leader_epoch: 50,
         start_offset: 4,
         end: LogEnd { epoch: Some(1), offset: 10 },
         ..Default::default()
     });
     let cases: [(_, &[i32]); 8] = [
-        ([open(1, 10), trimmed], &[2, 1]),
-        ([open(1, 10), open(None, 10)], &[2]),
-        ([open(0, 10), open(0, 110)], &[2]),
-        ([open(0, 110), open(1, 20)], &[2]),
-        ([open(1, 10), open(1, 10)], &[1, 2]),
-        ([open(None, 0), open(0, 1)], &[2]),
-        ([open(0, 10), open(None, 110)], &[2]),
-        ([corrupt, open(1, 10)], &[2]),
+        ([open_log(1, 10), trimmed], &[2, 1]),
+        ([open_log(1, 10), open_log(None, 10)], &[2]),
+        ([open_log(0, 10), open_log(0, 110)], &[2]),
+        ([open_log(0, 110), open_log(1, 20)], &[2]),
+        ([open_log(1, 10), open_log(1, 10)], &[1, 2]),
+        ([open_log(None, 0), open_log(0, 1)], &[2]),
+        ([open_log(0, 10), open_log(None, 110)], &[2]),
+        ([corrupt, open_log(1, 10)], &[2]),
     ];
     for (states, isr) in cases {
-        let after = changed(elect(&awaiting(), &states, false));
+        let after = expect_changed_partition(elect(&partition_awaiting_log_ends(), &states, false));
         assert_eq!((after.leader, &*after.isr), (Some(isr[0]), isr), "{states:?}");
         assert_eq!((after.leader_epoch, after.recovering), (51, false));
     }
@@ -306,7 +325,7 @@ fn the_most_complete_log_leads() {
 fn a_later_epoch_does_not_replace_committed_records_with_uncommitted_ones() {
     let at = |epoch, offset| LogEnd { epoch: Some(epoch), offset };
     let log = |end, epoch_start_offset, committed| {
-        LogState::Open(OpenLog {
+        LogState::Open(OpenLogState {
             leader_epoch: 50,
             end,
             epoch_start_offset,
@@ -315,7 +334,12 @@ fn a_later_epoch_does_not_replace_committed_records_with_uncommitted_ones() {
         })
     };
     let leader = |first| {
-        changed(elect(&awaiting(), &[first, log(at(1, 120), 10, at(1, 110))], false)).leader
+        expect_changed_partition(elect(
+            &partition_awaiting_log_ends(),
+            &[first, log(at(1, 120), 10, at(1, 110))],
+            false,
+        ))
+        .leader
     };
     assert_eq!(leader(log(at(2, 200), 10, at(0, 10))), Some(2));
     assert_eq!(leader(log(at(2, 111), 110, at(0, 10))), Some(1), "a clean election");
@@ -323,19 +347,19 @@ fn a_later_epoch_does_not_replace_committed_records_with_uncommitted_ones() {
 }
 
 #[test]
-fn the_configuration_in_a_late_copy_is_reported() {
+fn config_changes_in_a_newer_copy_are_reported() {
     let mut late = image(&[ORDERS]);
     let values = [("retention.ms".into(), "-1".into())].into();
     late.apply(&Record::Config(Config {
         resource: ConfigResource::Topic("orders".into()),
         values,
     }));
-    let plan = plan([copy(Origin::Superseded, 2, 5, late), of_broker(1, 9, &[ORDERS], &[])]);
+    let plan = plan([copy(Origin::Superseded, 2, 5, late), broker_copy(1, 9, &[ORDERS], &[])]);
     assert_eq!(plan.omitted_configs[0].values["retention.ms"], "-1");
 }
 
 #[test]
-fn access_changes_in_a_late_copy_are_reported() {
+fn access_changes_in_a_newer_copy_are_reported() {
     let pattern = ResourcePattern::new(ResourceType::Topic, PatternType::Literal, "orders");
     let denial = AclEntry {
         principal: Principal::user("alice"),
@@ -345,7 +369,7 @@ fn access_changes_in_a_late_copy_are_reported() {
     };
     let mut late = image(&[ORDERS]);
     late.apply(&Record::Acls(ResourceAcls { pattern: pattern.clone(), entries: vec![denial] }));
-    let current = || of_broker(1, 9, &[ORDERS], &[]);
+    let current = || broker_copy(1, 9, &[ORDERS], &[]);
     let omitted = plan([copy(Origin::Superseded, 2, 5, late.clone()), current()]).omitted_access;
     assert_eq!(omitted.len(), 1);
     assert_eq!(omitted[0].subject, format!("the ACLs of {pattern}"));
@@ -354,15 +378,18 @@ fn access_changes_in_a_late_copy_are_reported() {
 
 #[test]
 fn a_missing_replica_blocks_the_election_until_the_loss_is_accepted() {
-    for states in [&[open(0, 10)][..], &[open(0, 10), LogState::Offline]] {
-        assert_eq!(elect(&awaiting(), states, false), Verdict::Blocked([2][..].into()));
-        let after = changed(elect(&awaiting(), states, true));
+    for states in [&[open_log(0, 10)][..], &[open_log(0, 10), LogState::Offline]] {
+        assert_eq!(
+            elect(&partition_awaiting_log_ends(), states, false),
+            ElectionDecision::Blocked([2][..].into())
+        );
+        let after = expect_changed_partition(elect(&partition_awaiting_log_ends(), states, true));
         assert_eq!((after.leader, after.recovering), (Some(1), true));
     }
     let mut image = image(&[ORDERS]);
     let values = [("unclean.leader.election.enable".into(), "true".into())].into();
     image.apply(&Record::Config(Config { resource: ConfigResource::BrokerDefault, values }));
-    image.apply(&Record::from(awaiting()));
+    image.apply(&Record::from(partition_awaiting_log_ends()));
     assert_eq!(decide(&Defaults::default(), &image, &Command::Reconcile), Ok(Vec::new()));
 }
 
@@ -370,47 +397,55 @@ fn a_missing_replica_blocks_the_election_until_the_loss_is_accepted() {
 fn only_reports_of_replicas_that_stopped_writing_are_used() {
     let end = LogEnd { epoch: Some(0), offset: 10 };
     let at = |leader_epoch| {
-        [open(0, 10), LogState::Open(OpenLog { leader_epoch, end, ..Default::default() })]
+        [open_log(0, 10), LogState::Open(OpenLogState { leader_epoch, end, ..Default::default() })]
     };
-    assert_eq!(elect(&awaiting(), &at(49), true), Verdict::Pending([2][..].into()));
-    let after = changed(elect(&awaiting(), &at(90), false));
+    assert_eq!(
+        elect(&partition_awaiting_log_ends(), &at(49), true),
+        ElectionDecision::Pending([2][..].into())
+    );
+    let after = expect_changed_partition(elect(&partition_awaiting_log_ends(), &at(90), false));
     assert_eq!((after.leader, after.leader_epoch), (None, 91));
 }
 
 #[test]
-fn a_partition_that_was_reassigned_after_the_copy_follows_its_log() {
-    let doubtful = Partition { last_known_leader: None, ..awaiting() };
-    let states =
-        [open(None, 0), open(0, 10), LogState::Stray(LogEnd { epoch: Some(3), offset: 110 })];
-    assert_eq!(elect(&doubtful, &states[..2], false), Verdict::Blocked([3][..].into()));
-    let after = changed(elect(&doubtful, &states, false));
+fn a_stray_log_restores_a_replica_that_was_added_after_the_copy() {
+    let doubtful = Partition { last_known_leader: None, ..partition_awaiting_log_ends() };
+    let states = [
+        open_log(None, 0),
+        open_log(0, 10),
+        LogState::Stray(LogEnd { epoch: Some(3), offset: 110 }),
+    ];
+    assert_eq!(elect(&doubtful, &states[..2], false), ElectionDecision::Blocked([3][..].into()));
+    let after = expect_changed_partition(elect(&doubtful, &states, false));
     assert_eq!((after.leader, &*after.replicas), (None, &[1, 2, 3][..]));
 }
 
 #[test]
-fn only_the_loss_in_the_plan_is_accepted() {
-    let plan = plan([1, 3].map(|id| of_broker(id, 9, &[ORDERS], &[])));
-    assert!(plan.shows_loss(&awaiting(), &[2]));
-    assert!(!plan.shows_loss(&awaiting(), &[1, 2]));
-    assert!(!plan.shows_loss(&partition("later", 0, &[2]), &[2]));
+fn only_data_loss_shown_in_the_plan_is_accepted() {
+    let plan = plan([1, 3].map(|id| broker_copy(id, 9, &[ORDERS], &[])));
+    assert!(plan.reports_log_loss(&partition_awaiting_log_ends(), &[2]));
+    assert!(!plan.reports_log_loss(&partition_awaiting_log_ends(), &[1, 2]));
+    assert!(!plan.reports_log_loss(&partition("later", 0, &[2]), &[2]));
 }
 
 #[test]
 fn an_older_copy_waits_for_brokers_that_joined_later() {
     let mut newer = image(&[ORDERS]);
     newer.apply(&broker(4, false));
-    let survey =
-        survey([copy(Origin::Export, -1, 5, image(&[ORDERS])), copy(Origin::Store, 101, 9, newer)]);
+    let survey = surviving_metadata([
+        copy(Origin::Export, -1, 5, image(&[ORDERS])),
+        copy(Origin::Store, 101, 9, newer),
+    ]);
     assert_eq!(Plan::new(&survey, &[], Some("export")).unwrap().waiting[0].brokers, [1, 2, 3, 4]);
 }
 
 #[test]
 fn the_longest_reported_retention_applies_before_the_election() {
     let mut image = image(&[ORDERS]);
-    image.apply(&Record::from(awaiting()));
+    image.apply(&Record::from(partition_awaiting_log_ends()));
     let reports = [(1, u64::MAX, 5), (2, 7, 9)].map(|(id, ms, bytes)| {
         let retention = Some(Retention { ms, bytes, compact: false });
-        let log = OpenLog { leader_epoch: 50, retention, ..Default::default() };
+        let log = OpenLogState { leader_epoch: 50, retention, ..Default::default() };
         (id, report(id, &[(ORDERS, 0, LogState::Open(log))]))
     });
     let partitions = [(Uuid::from_u128(ORDERS.1), 0)].into();
@@ -445,9 +480,9 @@ fn a_restored_topic_is_validated_like_a_new_one() {
 }
 
 #[tokio::test]
-async fn a_copy_arrives_whole_or_not_at_all() {
+async fn a_metadata_copy_is_received_completely_or_not_at_all() {
     let on_disk: Vec<_> = (0..6000).map(|index| (ORDERS, index)).collect();
-    let sent = of_broker(1, 9, &[ORDERS], &on_disk);
+    let sent = broker_copy(1, 9, &[ORDERS], &on_disk);
     let messages = sent.to_messages("id");
     let receive = async |part: &[grpc::MetadataCopy]| {
         ImageCopy::receive(&mut futures::stream::iter(part.iter().cloned().map(Ok)), "id", false)
@@ -473,7 +508,7 @@ fn a_leader_counts_only_if_a_majority_of_the_voters_follows_it() {
                 DescribeQuorumReply { answered_by, active_id, members, ..Default::default() };
             (answered_by, (view, DescribeModeReply::default()))
         });
-        Quorum(responses.collect()).followed()
+        QuorumStatus(responses.collect()).majority_leader()
     };
     assert_eq!(followed(&[(101, 103)]), None);
     assert_eq!(followed(&[(101, 103), (104, 103)]), None, "104 is an observer");

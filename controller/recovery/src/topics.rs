@@ -12,7 +12,7 @@ use metadata::{
 };
 use serde::Serialize;
 
-use crate::survey::Survey;
+use crate::survey::SurvivingMetadata;
 use metadata_copy::{ImageCopy, Origin};
 
 /// An upper bound on partition indexes, which come from directory names. No topic has this many
@@ -48,20 +48,20 @@ pub struct OmittedConfig {
 
 /// The partition logs that the brokers reported for one topic id.
 #[derive(Default)]
-struct Logs {
+struct TopicLogs {
     name: Arc<str>,
     holders: BTreeMap<i32, Vec<BrokerId>>,
     /// Whether any broker holds a log of this topic as an assigned replica, even an offline or
-    /// unopened one. False if all the logs are strays (kept on disk but not served).
+    /// unopened one. False if all the logs are strays.
     in_use: bool,
 }
 
-pub(crate) fn missing(
-    survey: &Survey,
+pub(crate) fn find_missing_topics(
+    survey: &SurvivingMetadata,
     source: &ImageCopy,
     replaces_store: bool,
 ) -> (Vec<RestoredTopic>, Vec<OmittedTopic>) {
-    let (image, reports) = (&source.image, survey.reports());
+    let (image, reports) = (&source.image, survey.log_reports());
     let on_disk = logs_by_topic(&reports);
     let deleted = deleted_topics(image);
     let was_recovered =
@@ -86,7 +86,7 @@ pub(crate) fn missing(
                 it.origin != Origin::Export
                     && it.origin != Origin::Superseded
                     && it.position.epoch.generation + 1 >= source.position.epoch.generation
-                    && source.continues(it)
+                    && source.descends_from(it)
             }),
             None => !logs.in_use && !was_recovered && source.origin != Origin::Logs,
         };
@@ -110,7 +110,7 @@ pub(crate) fn missing(
         } else if seems_deleted {
             format!("it seems to have been deleted; if not, run `janus strays restore {name}`")
         } else {
-            let request = restore(name, *id, logs, definition.map(|it| &*it.image));
+            let request = restore_request(name, *id, logs, definition.map(|it| &*it.image));
             let (partitions, configuration_from) =
                 (request.replicas.len(), definition.map(ImageCopy::name));
             restored.push(RestoredTopic {
@@ -124,7 +124,9 @@ pub(crate) fn missing(
         omitted.push(OmittedTopic { topic: name.clone(), reason });
     }
     let mut listed = deleted;
-    for copy in survey.images().filter(|it| it.origin == Origin::Export || !source.continues(it)) {
+    for copy in
+        survey.images().filter(|it| it.origin == Origin::Export || !source.descends_from(it))
+    {
         for (id, name) in &copy.image.topic_names {
             if !image.topic_names.contains_key(id)
                 && !on_disk.contains_key(id)
@@ -138,13 +140,13 @@ pub(crate) fn missing(
             }
         }
     }
-    omitted.extend(deleted_since(survey, image));
+    omitted.extend(find_deleted_topics(survey, image));
     (restored, omitted)
 }
 
 /// Finds deleted topics that an earlier recovery restored from outdated metadata. They stay
 /// offline, because the brokers have already removed their logs.
-fn deleted_since(survey: &Survey, image: &ClusterImage) -> Vec<OmittedTopic> {
+fn find_deleted_topics(survey: &SurvivingMetadata, image: &ClusterImage) -> Vec<OmittedTopic> {
     let deleted: BTreeSet<Uuid> =
         survey.images().flat_map(|it| deleted_topics(&it.image)).collect();
     let offline = image.awaiting_log_ends().filter(|(id, _)| deleted.contains(id));
@@ -158,9 +160,12 @@ fn deleted_since(survey: &Survey, image: &ClusterImage) -> Vec<OmittedTopic> {
     names.into_iter().map(omit).collect()
 }
 
-pub(crate) fn omitted_configs(survey: &Survey, source: &ImageCopy) -> Vec<OmittedConfig> {
+pub(crate) fn omitted_configs(
+    survey: &SurvivingMetadata,
+    source: &ImageCopy,
+) -> Vec<OmittedConfig> {
     let (mut omitted, mut listed) = (Vec::new(), BTreeSet::new());
-    for copy in survey.possibly_newer(source) {
+    for copy in survey.possibly_newer_copies(source) {
         for (id, name) in &copy.image.topic_names {
             let values = configs_of(&copy.image, name);
             if source.image.topic_names.contains_key(id)
@@ -185,8 +190,8 @@ fn configs_of(image: &ClusterImage, topic: &Arc<str>) -> BTreeMap<String, String
     configs.map(|it| (**it).clone()).unwrap_or_default()
 }
 
-fn logs_by_topic(reports: &LogReports) -> BTreeMap<Uuid, Logs> {
-    let mut topics: BTreeMap<Uuid, Logs> = BTreeMap::new();
+fn logs_by_topic(reports: &LogReports) -> BTreeMap<Uuid, TopicLogs> {
+    let mut topics: BTreeMap<Uuid, TopicLogs> = BTreeMap::new();
     for (broker, report) in reports {
         for ((id, index), log) in &report.logs {
             if (0..PARTITIONS_MAX).contains(index) {
@@ -200,10 +205,10 @@ fn logs_by_topic(reports: &LogReports) -> BTreeMap<Uuid, Logs> {
     topics
 }
 
-fn restore(
+fn restore_request(
     name: &Arc<str>,
     id: Uuid,
-    logs: &Logs,
+    logs: &TopicLogs,
     definition: Option<&ClusterImage>,
 ) -> RestoreTopic {
     let defined = definition.and_then(|it| it.topic_by_id(&id)).map_or(0, |it| it.partitions);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::{Stream, TryStreamExt};
 use grpc::{MetadataCopy, MetadataPosition};
-use metadata::identity::{self, ConflictKind, Mark, StoreState};
+use metadata::identity::{self, ConflictKind, SeenMetadata, StoreState};
 use metadata::log_report::LogReport;
 use metadata::{Cluster, ClusterImage, ControllerEpoch, Position, Record, codec};
 use tonic::Status;
@@ -78,7 +78,7 @@ impl ImageCopy {
         Self { origin, node, position, fingerprint: image.fingerprint.value(), image, logs: None }
     }
 
-    pub fn of_logs(cluster_id: &str) -> Self {
+    pub fn empty_for_log_recovery(cluster_id: &str) -> Self {
         let image =
             ClusterImage::from_records(&[Record::Cluster(Cluster { id: cluster_id.to_owned() })]);
         Self::new(Origin::Logs, -1, Position::default(), Arc::new(image))
@@ -98,7 +98,7 @@ impl ImageCopy {
     }
 
     /// Describes where the copy was found, for use in messages.
-    pub fn owner(&self) -> String {
+    pub fn describe_origin(&self) -> String {
         match self.origin {
             Origin::Broker | Origin::Superseded => format!("broker {}", self.node),
             Origin::Logs => "the brokers' logs".into(),
@@ -107,8 +107,8 @@ impl ImageCopy {
     }
 
     /// Whether this metadata equals `earlier`, or descends from it through later commits.
-    pub fn continues(&self, earlier: &Self) -> bool {
-        let mark = Mark::of(earlier.position, &earlier.image);
+    pub fn descends_from(&self, earlier: &Self) -> bool {
+        let mark = SeenMetadata::of(earlier.position, &earlier.image);
         match identity::check(&mark, StoreState::new(self.position, &self.image)) {
             Ok(()) => {
                 identity::is_same_store(&earlier.image, &self.image)

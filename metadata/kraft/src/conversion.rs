@@ -18,7 +18,7 @@ use security::{
 
 use crate::LogError;
 use crate::error::corrupt;
-use crate::state::{Acl, Entity, State, TOPIC_RESOURCE};
+use crate::state::{Acl, QuotaEntityKey, State, TOPIC_RESOURCE};
 
 /// The highest Kafka `metadata.version` that can be adopted: 4.4-IV2.
 const METADATA_VERSION_MAX: Level = 33;
@@ -62,11 +62,11 @@ pub(crate) fn convert(
         add_topic(&mut result.image, id, name.into(), partitions)?;
     }
     for ((kind, name), values) in state.configs.into_iter().filter(|it| !it.1.is_empty()) {
-        result.add(format!("the configuration of {name:?}"), config(kind, &name, values));
+        result.add(format!("the configuration of {name:?}"), convert_config(kind, &name, values));
     }
     let mut acls: BTreeMap<ResourcePattern, BTreeSet<AclEntry>> = BTreeMap::new();
     for it in state.acls.values() {
-        match acl(it) {
+        match convert_acl(it) {
             Ok(AclBinding { pattern, entry }) => _ = acls.entry(pattern).or_default().insert(entry),
             Err(error) => {
                 result.add(format!("an ACL of {:?} on {:?}", it.principal, it.name), Err(error))
@@ -78,11 +78,14 @@ pub(crate) fn convert(
         result.add(what, Ok(Record::Acls(ResourceAcls { pattern, entries })));
     }
     for ((user, mechanism), it) in state.credentials {
-        result.add(format!("a credential of {user:?}"), credential(&user, mechanism, it));
+        result.add(format!("a credential of {user:?}"), convert_credential(&user, mechanism, it));
     }
     for ((entity, key), value) in state.quotas {
         let names = Vec::from_iter(entity.iter().map(|it| it.1.as_deref().unwrap_or("<default>")));
-        result.add(format!("a quota of {names:?}"), quota(&result.image, &entity, &key, value));
+        result.add(
+            format!("a quota of {names:?}"),
+            convert_quota(&result.image, &entity, &key, value),
+        );
     }
     if !state.delegation_tokens.is_empty() {
         result.unsupported.push("delegation tokens".into());
@@ -147,7 +150,7 @@ fn add_topic(
     Ok(())
 }
 
-fn config(kind: i8, name: &str, values: BTreeMap<String, String>) -> Converted<Record> {
+fn convert_config(kind: i8, name: &str, values: BTreeMap<String, String>) -> Converted<Record> {
     let resource = match kind {
         TOPIC_RESOURCE => ConfigResource::Topic(name.into()),
         4 if name.is_empty() => ConfigResource::BrokerDefault,
@@ -159,7 +162,7 @@ fn config(kind: i8, name: &str, values: BTreeMap<String, String>) -> Converted<R
     Ok(Record::Config(Config { resource, values }))
 }
 
-fn acl(acl: &Acl) -> Converted<AclBinding> {
+fn convert_acl(acl: &Acl) -> Converted<AclBinding> {
     // Reject an ACL whose host is an address range (CIDR). Janus does not match ranges, so a deny
     // rule would silently stop applying.
     if acl.host.contains('/') {
@@ -181,14 +184,19 @@ fn acl(acl: &Acl) -> Converted<AclBinding> {
     Ok(binding)
 }
 
-fn credential(user: &str, mechanism: i8, credential: ScramCredential) -> Converted<Record> {
+fn convert_credential(user: &str, mechanism: i8, credential: ScramCredential) -> Converted<Record> {
     let mechanism = ScramMechanism::from_code(mechanism).ok_or("unknown mechanism")?;
     credential.validate(user, mechanism)?;
     let (user, credential) = (user.into(), Some(credential.into()));
     Ok(Record::UserCredential(UserCredential { user, mechanism, credential }))
 }
 
-fn quota(image: &ClusterImage, entity: &Entity, key: &str, value: f64) -> Converted<Record> {
+fn convert_quota(
+    image: &ClusterImage,
+    entity: &QuotaEntityKey,
+    key: &str,
+    value: f64,
+) -> Converted<Record> {
     let entity = QuotaEntity::from_parts(entity.iter().map(|it| (&*it.0, it.1.as_deref())))?;
     let (key, rate) = (key.parse()?, Rate::new(value)?);
     entity.validate(key, rate)?;

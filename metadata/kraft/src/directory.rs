@@ -12,14 +12,14 @@ use crate::{KraftMetadata, LogError, ReadError, Replay};
 
 /// How to treat a partial record batch at the end of the last log segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Tail {
+pub enum PartialTailPolicy {
     /// Accept a partial last batch, because Kafka is running and may be appending.
     Growing,
     /// Reject a partial last batch: it could be a corrupt length that hides committed records.
     Complete,
 }
 
-pub fn read(directory: &Path, tail: Tail) -> Result<KraftMetadata, ReadError> {
+pub fn read(directory: &Path, tail: PartialTailPolicy) -> Result<KraftMetadata, ReadError> {
     let failed = |path: &Path, error| ReadError { path: path.into(), error };
     let open = |path: &Path| File::open(path).map(BufReader::new).map_err(LogError::from);
     let Files { snapshots, segments, producer_snapshot } =
@@ -36,15 +36,16 @@ pub fn read(directory: &Path, tail: Tail) -> Result<KraftMetadata, ReadError> {
     let start = snapshots.keys().next_back().map_or(0, |it| it.offset);
     let first = segments.range(..=start).next_back().map_or(0, |(base, _)| *base);
     for (base, path) in segments.range(first..) {
-        match open(path).and_then(|file| replay.segment(*base, file)) {
-            Err(LogError::Truncated(_)) if base == last && tail == Tail::Growing => {}
+        match open(path).and_then(|file| replay.apply_segment(*base, file)) {
+            Err(LogError::Truncated(_)) if base == last && tail == PartialTailPolicy::Growing => {}
             result => result.map_err(|error| failed(path, error))?,
         }
     }
     // A metadata log that was truncated at a batch boundary passes every CRC check. To detect that,
     // compare its log end offset with the offsets of the metadata and producer state snapshots.
     // A running Kafka may truncate its log at any time, but never below a metadata snapshot.
-    let reached = if tail == Tail::Complete { start.max(producer_snapshot) } else { start };
+    let reached =
+        if tail == PartialTailPolicy::Complete { start.max(producer_snapshot) } else { start };
     replay
         .check_reaches(reached)
         .and_then(|()| replay.finish())

@@ -17,6 +17,6 @@ mod state;
 mod tests;
 
 pub use conversion::KraftMetadata;
-pub use directory::{Tail, read};
+pub use directory::{PartialTailPolicy, read};
 pub use error::{LogError, ReadError};
 pub use replay::Replay;

@@ -57,7 +57,7 @@ impl Replay {
 
     /// Checks and applies the batches of a segment. On [`LogError::Truncated`], all complete
     /// batches have been applied.
-    pub fn segment(&mut self, base_offset: i64, file: impl Read) -> Result<(), LogError> {
+    pub fn apply_segment(&mut self, base_offset: i64, file: impl Read) -> Result<(), LogError> {
         if base_offset > self.end.offset {
             check_offset(base_offset, self.end.offset)?;
         }
@@ -113,7 +113,7 @@ impl Replay {
             let value = record.value.unwrap_or_default();
             match control {
                 None => self.state.append(value)?,
-                Some(VOTERS) => self.voters = voters(value)?,
+                Some(VOTERS) => self.voters = decode_voters(value)?,
                 Some(_) => {}
             }
             first = first.or(control);
@@ -168,15 +168,15 @@ fn read_batch(
 }
 
 /// The ids in a `VotersRecord` (KIP-853).
-fn voters(value: Bytes) -> Result<Vec<i32>, LogError> {
+fn decode_voters(value: Bytes) -> Result<Vec<i32>, LogError> {
     let mut d = Decoder::new(value);
     match d.i16()? {
-        0 => Ok(d.array(true, 0, 20, voter)?),
+        0 => Ok(d.array(true, 0, 20, decode_voter)?),
         version => Err(LogError::TooNew(format!("version {version} of the voters record"))),
     }
 }
 
-fn voter(d: &mut Decoder, version: i16) -> Result<i32, DecodeError> {
+fn decode_voter(d: &mut Decoder, version: i16) -> Result<i32, DecodeError> {
     let (id, _directory) = (d.i32()?, d.uuid()?);
     d.array(true, version, 5, |d, _| {
         let _endpoint = (d.string(true)?, d.string(true)?, d.u16()?);

@@ -46,7 +46,7 @@ const CLEAR_ELR: u32 = 28;
 const UNREGISTER_CONTROLLER: u32 = 29;
 
 /// A client quota entity, as sorted pairs of entity type and name.
-pub(crate) type Entity = Vec<(String, Option<String>)>;
+pub(crate) type QuotaEntityKey = Vec<(String, Option<String>)>;
 
 #[derive(Default)]
 pub(crate) struct State {
@@ -60,7 +60,7 @@ pub(crate) struct State {
     pub(crate) acls: BTreeMap<Uuid, Acl>,
     /// The SCRAM credentials, by user and mechanism.
     pub(crate) credentials: BTreeMap<(String, i8), ScramCredential>,
-    pub(crate) quotas: BTreeMap<(Entity, String), f64>,
+    pub(crate) quotas: BTreeMap<(QuotaEntityKey, String), f64>,
     pub(crate) producer_ids: Option<ProducerIds>,
     pub(crate) delegation_tokens: BTreeSet<String>,
     pub(crate) zk_migration_state: i8,
@@ -111,7 +111,7 @@ impl State {
             (REGISTER_BROKER, 0..=4) => _ = self.brokers.insert(d.i32()?),
             (UNREGISTER_BROKER, 0) => _ = self.brokers.remove(&d.i32()?),
             (TOPIC, 0) => {
-                let name = string(d)?;
+                let name = decode_string(d)?;
                 self.topics.insert(d.uuid()?, name);
             }
             (REMOVE_TOPIC, 0) => {
@@ -123,20 +123,23 @@ impl State {
             (PARTITION, 0..=2) => self.add_partition(d)?,
             (PARTITION_CHANGE, 0..=2) => self.change_partition(d)?,
             (CONFIG, 0) => {
-                let values = self.configs.entry((d.i8()?, string(d)?)).or_default();
-                match (string(d)?, nullable_string(d)?) {
+                let values = self.configs.entry((d.i8()?, decode_string(d)?)).or_default();
+                match (decode_string(d)?, decode_nullable_string(d)?) {
                     (key, Some(value)) => values.insert(key, value),
                     (key, None) => values.remove(&key),
                 };
             }
-            (ACL, 0) => _ = self.acls.insert(d.uuid()?, acl(d)?),
+            (ACL, 0) => _ = self.acls.insert(d.uuid()?, decode_acl(d)?),
             (REMOVE_ACL, 0) => _ = self.acls.remove(&d.uuid()?),
             (SCRAM_CREDENTIAL, 0) => {
-                self.credentials.insert((string(d)?, d.i8()?), credential(d)?);
+                self.credentials.insert((decode_string(d)?, d.i8()?), decode_credential(d)?);
             }
-            (REMOVE_SCRAM_CREDENTIAL, 0) => _ = self.credentials.remove(&(string(d)?, d.i8()?)),
+            (REMOVE_SCRAM_CREDENTIAL, 0) => {
+                _ = self.credentials.remove(&(decode_string(d)?, d.i8()?))
+            }
             (CLIENT_QUOTA, 0) => {
-                let (key, value, is_removed) = ((entity(d)?, string(d)?), d.f64()?, d.bool()?);
+                let (key, value, is_removed) =
+                    ((decode_quota_entity(d)?, decode_string(d)?), d.f64()?, d.bool()?);
                 match is_removed {
                     true => self.quotas.remove(&key),
                     false => self.quotas.insert(key, value),
@@ -148,9 +151,9 @@ impl State {
                 let (_broker, _broker_epoch, next) = (d.i32()?, d.i64()?, d.i64()?);
                 self.producer_ids = Some(ProducerIds { next, broker: -1, broker_epoch: -1 });
             }
-            (FEATURE_LEVEL, 0) => _ = self.features.insert(string(d)?, d.i16()?),
-            (DELEGATION_TOKEN, 0) => _ = self.delegation_tokens.insert(token_id(d)?),
-            (REMOVE_DELEGATION_TOKEN, 0) => _ = self.delegation_tokens.remove(&string(d)?),
+            (FEATURE_LEVEL, 0) => _ = self.features.insert(decode_string(d)?, d.i16()?),
+            (DELEGATION_TOKEN, 0) => _ = self.delegation_tokens.insert(decode_token_id(d)?),
+            (REMOVE_DELEGATION_TOKEN, 0) => _ = self.delegation_tokens.remove(&decode_string(d)?),
             (ZK_MIGRATION_STATE, 0) => self.zk_migration_state = d.i8()?,
             // Ignore records about registrations, fencing and ELRs. After the import, servers
             // register again, and partition leaders are elected by comparing the replicas' logs.
@@ -167,7 +170,7 @@ impl State {
         if !self.topics.contains_key(&topic) {
             return Err(unknown_topic(topic));
         }
-        let mut list = || ids(d).map(|it| it.unwrap_or_default().into());
+        let mut list = || decode_ids(d).map(|it| it.unwrap_or_default().into());
         let partition = Partition {
             id: TopicPartition::new("", index),
             replicas: list()?,
@@ -203,7 +206,7 @@ impl State {
                 _ => None,
             };
             if let Some(list) = list
-                && let Some(changed) = ids(d)?
+                && let Some(changed) = decode_ids(d)?
             {
                 *list = changed.into();
             }
@@ -223,31 +226,31 @@ fn unknown_topic(id: Uuid) -> LogError {
     corrupt(format!("topic {id} is unknown"))
 }
 
-fn string(d: &mut Decoder) -> Result<String, DecodeError> {
+fn decode_string(d: &mut Decoder) -> Result<String, DecodeError> {
     Ok(d.string(true)?.to_string())
 }
 
-fn nullable_string(d: &mut Decoder) -> Result<Option<String>, DecodeError> {
+fn decode_nullable_string(d: &mut Decoder) -> Result<Option<String>, DecodeError> {
     Ok(d.nullable_string(true)?.map(|it| it.to_string()))
 }
 
-fn ids(d: &mut Decoder) -> Result<Option<Vec<i32>>, DecodeError> {
+fn decode_ids(d: &mut Decoder) -> Result<Option<Vec<i32>>, DecodeError> {
     d.nullable_array(true, 0, 4, |d, _| d.i32())
 }
 
-fn acl(d: &mut Decoder) -> Result<Acl, DecodeError> {
+fn decode_acl(d: &mut Decoder) -> Result<Acl, DecodeError> {
     Ok(Acl {
         resource_type: d.i8()?,
-        name: string(d)?,
+        name: decode_string(d)?,
         pattern_type: d.i8()?,
-        principal: string(d)?,
-        host: string(d)?,
+        principal: decode_string(d)?,
+        host: decode_string(d)?,
         operation: d.i8()?,
         permission: d.i8()?,
     })
 }
 
-fn credential(d: &mut Decoder) -> Result<ScramCredential, DecodeError> {
+fn decode_credential(d: &mut Decoder) -> Result<ScramCredential, DecodeError> {
     Ok(ScramCredential {
         salt: d.bytes(true)?.to_vec(),
         stored_key: d.bytes(true)?.to_vec(),
@@ -256,17 +259,18 @@ fn credential(d: &mut Decoder) -> Result<ScramCredential, DecodeError> {
     })
 }
 
-fn entity(d: &mut Decoder) -> Result<Entity, DecodeError> {
+fn decode_quota_entity(d: &mut Decoder) -> Result<QuotaEntityKey, DecodeError> {
     let mut parts = d.array(true, 0, 3, |d, _| {
-        let part = (string(d)?, nullable_string(d)?);
+        let part = (decode_string(d)?, decode_nullable_string(d)?);
         d.skip_tags().map(|()| part)
     })?;
     parts.sort();
     Ok(parts)
 }
 
-fn token_id(d: &mut Decoder) -> Result<String, DecodeError> {
-    let _principals = (string(d)?, string(d)?, d.array(true, 0, 1, |d, _| string(d))?);
+fn decode_token_id(d: &mut Decoder) -> Result<String, DecodeError> {
+    let _principals =
+        (decode_string(d)?, decode_string(d)?, d.array(true, 0, 1, |d, _| decode_string(d))?);
     let _timestamps = (d.i64()?, d.i64()?, d.i64()?);
-    string(d)
+    decode_string(d)
 }

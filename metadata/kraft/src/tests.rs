@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use records::BatchBuilder;
 use tempfile::TempDir;
 
-use crate::{KraftMetadata, Tail};
+use crate::{KraftMetadata, PartialTailPolicy};
 
 const SEGMENT: &str = "00000000000000000000.log";
 const BEGIN: &[u8] = &[1, 23, 0, 0];
@@ -28,7 +28,7 @@ impl Log {
     }
 
     fn read(&self) -> Result<KraftMetadata, String> {
-        crate::read(self.0.path(), Tail::Complete).map_err(|it| it.to_string())
+        crate::read(self.0.path(), PartialTailPolicy::Complete).map_err(|it| it.to_string())
     }
 
     fn snapshot(&self) -> PathBuf {
@@ -61,7 +61,7 @@ fn feature(name: &str, level: u8) -> Vec<u8> {
 }
 
 #[test]
-fn the_snapshot_and_the_log_agree_on_what_was_kept() {
+fn the_snapshot_and_the_log_replay_to_the_same_metadata() {
     let log = Log::new();
     let KraftMetadata { image, voters, brokers, unsupported, .. } = log.read().unwrap();
     assert_eq!((voters, brokers, unsupported), (vec![1], [1].into(), vec![]));
@@ -112,7 +112,7 @@ fn only_the_last_segment_of_a_running_node_may_be_incomplete() {
     let bytes = fs::read(&segment).unwrap();
     fs::write(&segment, &bytes[..bytes.len() - 1]).unwrap();
     assert!(log.read().unwrap_err().contains("ends within the batch"));
-    assert!(crate::read(log.0.path(), Tail::Growing).unwrap().end < end);
+    assert!(crate::read(log.0.path(), PartialTailPolicy::Growing).unwrap().end < end);
 
     let bytes = fs::read(log.snapshot()).unwrap();
     let (footer, _) = records::batches(&bytes).last().unwrap().unwrap();
@@ -121,7 +121,7 @@ fn only_the_last_segment_of_a_running_node_may_be_incomplete() {
 }
 
 #[test]
-fn a_log_that_is_cut_between_batches_is_an_error() {
+fn a_log_truncated_between_batches_is_an_error() {
     let log = Log::new();
     let segment = log.0.path().join(SEGMENT);
     let bytes = fs::read(&segment).unwrap();

@@ -18,8 +18,8 @@ const SWAP_SEARCHES_MAX: usize = 500;
 /// Plans the reassignments that balance a cluster. Replicas on unavailable brokers do not move.
 pub fn balance(partitions: &[Placement], brokers: &Brokers, sizes: &Sizes) -> Vec<Placement> {
     let mut load = Load::of(partitions, brokers, sizes);
-    move_replicas(&mut load, spread_topic);
-    let bytes: u64 = brokers.available().map(|id| load.total(id).bytes).sum();
+    move_replicas(&mut load, target_to_spread_topic);
+    let bytes: u64 = brokers.available().map(|id| load.broker_total(id).bytes).sum();
     let mean = bytes / brokers.available().count().max(1) as u64;
     let tolerance = (mean / TOLERANCE_DIVISOR).max(TOLERANCE_BYTES_MIN);
     let even = mean.saturating_sub(tolerance)..=mean + tolerance;
@@ -30,15 +30,17 @@ pub fn balance(partitions: &[Placement], brokers: &Brokers, sizes: &Sizes) -> Ve
         // low.
         for divisor in [2, 1] {
             move_replicas(&mut load, |load, index, source| {
-                level_bytes(load, index, source, &even, divisor)
+                target_to_balance_bytes(load, index, source, &even, divisor)
             });
         }
         if !swap_replicas(&mut load, &even, &mut searches) {
             break;
         }
     }
-    move_replicas(&mut load, |load, index, source| level_counts(load, index, source, &even));
-    level_leaders(&mut load);
+    move_replicas(&mut load, |load, index, source| {
+        target_to_balance_counts(load, index, source, &even)
+    });
+    balance_leaders(&mut load);
     changed(partitions, load.finish())
 }
 
@@ -50,7 +52,7 @@ fn move_replicas(load: &mut Load<'_>, choose: impl Fn(&Load<'_>, usize, i32) -> 
         for &index in &indexes {
             let mut sources = load.replicas(index).to_vec();
             sources.retain(|id| load.brokers.is_available(*id));
-            sources.sort_by_key(|id| std::cmp::Reverse(load.total(*id).bytes));
+            sources.sort_by_key(|id| std::cmp::Reverse(load.broker_total(*id).bytes));
             for source in sources {
                 if let Some(target) = choose(load, index, source) {
                     load.replace(index, source, target);
@@ -61,8 +63,8 @@ fn move_replicas(load: &mut Load<'_>, choose: impl Fn(&Load<'_>, usize, i32) -> 
     }
 }
 
-fn spread_topic(load: &Load<'_>, index: usize, source: i32) -> Option<i32> {
-    let replicas = |id| load.in_topic(index, id).replicas;
+fn target_to_spread_topic(load: &Load<'_>, index: usize, source: i32) -> Option<i32> {
+    let replicas = |id| load.topic_load(index, id).replicas;
     load.best_target(index, source).filter(|target| {
         let gains_rack =
             load.shares_rack(index, source, source) && !load.shares_rack(index, source, *target);
@@ -72,42 +74,54 @@ fn spread_topic(load: &Load<'_>, index: usize, source: i32) -> Option<i32> {
 
 /// Returns the brokers that can take over `source`'s replica of partition `index`. Only brokers
 /// with fewer replicas of that topic than `source` qualify, so the move cannot unbalance the topic.
-fn neutral_targets(load: &Load<'_>, index: usize, source: i32) -> impl Iterator<Item = i32> {
-    let replicas = move |id| load.in_topic(index, id).replicas;
+fn targets_with_fewer_topic_replicas(
+    load: &Load<'_>,
+    index: usize,
+    source: i32,
+) -> impl Iterator<Item = i32> {
+    let replicas = move |id| load.topic_load(index, id).replicas;
     load.targets(index, source).filter(move |id| replicas(*id) < replicas(source))
 }
 
 /// Returns how many more bytes broker `source` holds than broker `target`. Returns `None` unless
 /// `source` is above the balanced range `even`, or `target` is below it.
-fn excess(load: &Load<'_>, source: i32, target: i32, even: &RangeInclusive<u64>) -> Option<u64> {
-    let (more, fewer) = (load.total(source).bytes, load.total(target).bytes);
+fn excess_bytes(
+    load: &Load<'_>,
+    source: i32,
+    target: i32,
+    even: &RangeInclusive<u64>,
+) -> Option<u64> {
+    let (more, fewer) = (load.broker_total(source).bytes, load.broker_total(target).bytes);
     more.checked_sub(fewer).filter(|_| more > *even.end() || fewer < *even.start())
 }
 
-fn level_bytes(
+fn target_to_balance_bytes(
     load: &Load<'_>,
     index: usize,
     source: i32,
     even: &RangeInclusive<u64>,
     divisor: u64,
 ) -> Option<i32> {
-    let target = neutral_targets(load, index, source).min_by_key(|id| load.total(*id).bytes)?;
-    (1..excess(load, source, target, even)? / divisor).contains(&load.size(index)).then_some(target)
+    let target = targets_with_fewer_topic_replicas(load, index, source)
+        .min_by_key(|id| load.broker_total(*id).bytes)?;
+    (1..excess_bytes(load, source, target, even)? / divisor)
+        .contains(&load.size(index))
+        .then_some(target)
 }
 
-fn level_counts(
+fn target_to_balance_counts(
     load: &Load<'_>,
     index: usize,
     source: i32,
     even: &RangeInclusive<u64>,
 ) -> Option<i32> {
-    let (size, from) = (load.size(index), load.total(source));
-    let targets = neutral_targets(load, index, source).filter(|id| {
-        let to = load.total(*id);
+    let (size, from) = (load.size(index), load.broker_total(source));
+    let targets = targets_with_fewer_topic_replicas(load, index, source).filter(|id| {
+        let to = load.broker_total(*id);
         let stays_even = [from.bytes - size, to.bytes + size].iter().all(|it| even.contains(it));
         from.replicas > to.replicas + 1 && (size == 0 || stays_even)
     });
-    targets.min_by_key(|id| load.total(*id).replicas)
+    targets.min_by_key(|id| load.broker_total(*id).replicas)
 }
 
 /// Swaps a large and a small replica of one topic between two brokers, trying the brokers with the
@@ -117,7 +131,9 @@ fn swap_replicas(load: &mut Load<'_>, even: &RangeInclusive<u64>, searches: &mut
     let ids = move || brokers.available();
     let pairs = ids().flat_map(|source| ids().map(move |target| (source, target)));
     let pairs: BTreeSet<(u64, i32, i32)> = pairs
-        .filter_map(|(source, target)| Some((excess(load, source, target, even)?, source, target)))
+        .filter_map(|(source, target)| {
+            Some((excess_bytes(load, source, target, even)?, source, target))
+        })
         .collect();
     for (excess, source, target) in pairs.into_iter().rev().take(*searches) {
         *searches -= 1;
@@ -152,13 +168,16 @@ fn find_swap(load: &Load<'_>, source: i32, target: i32, excess: u64) -> Option<(
     swaps.min().map(|(_, larger, smaller)| (larger, smaller))
 }
 
-fn level_leaders(load: &mut Load<'_>) {
+fn balance_leaders(load: &mut Load<'_>) {
     let (indexes, mut moved) = (load.largest_first(), true);
     while std::mem::take(&mut moved) {
         for &index in &indexes {
             let replicas = load.replicas(index);
             let leaders = |at: usize| {
-                (load.in_topic(index, replicas[at]).leaders, load.total(replicas[at]).leaders)
+                (
+                    load.topic_load(index, replicas[at]).leaders,
+                    load.broker_total(replicas[at]).leaders,
+                )
             };
             let others = (1..replicas.len()).filter(|at| load.brokers.is_available(replicas[*at]));
             let Some(position) = others.min_by_key(|at| leaders(*at)) else { continue };

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 pub use self::balance::balance;
 pub use self::brokers::{Availability, Broker, Brokers};
 use self::load::Load;
-pub use self::stripe::{Shortage, stripe};
+pub use self::stripe::{PlacementError, stripe};
 
 /// A topic and a partition number.
 pub type PartitionName = (String, i32);

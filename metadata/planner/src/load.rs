@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::{Brokers, Placement, Sizes};
 
 #[derive(Clone, Copy, Default)]
-pub(super) struct Share {
+pub(super) struct BrokerLoad {
     pub(super) replicas: usize,
     pub(super) leaders: usize,
     pub(super) bytes: u64,
@@ -19,8 +19,8 @@ pub(super) struct Load<'a> {
     before: &'a [Placement],
     after: Vec<Placement>,
     sizes: Vec<u64>,
-    totals: BTreeMap<i32, Share>,
-    topics: BTreeMap<(&'a str, i32), Share>,
+    totals: BTreeMap<i32, BrokerLoad>,
+    topics: BTreeMap<(&'a str, i32), BrokerLoad>,
 }
 
 impl<'a> Load<'a> {
@@ -36,7 +36,7 @@ impl<'a> Load<'a> {
             totals: BTreeMap::new(),
             topics: BTreeMap::new(),
         };
-        (0..partitions.len()).for_each(|index| load.count(index, true));
+        (0..partitions.len()).for_each(|index| load.adjust_load(index, true));
         load
     }
 
@@ -62,12 +62,12 @@ impl<'a> Load<'a> {
         self.sizes[index]
     }
 
-    pub(super) fn total(&self, broker: i32) -> Share {
+    pub(super) fn broker_total(&self, broker: i32) -> BrokerLoad {
         self.totals.get(&broker).copied().unwrap_or_default()
     }
 
     /// The load that the topic of partition `index` puts on `broker`.
-    pub(super) fn in_topic(&self, index: usize, broker: i32) -> Share {
+    pub(super) fn topic_load(&self, index: usize, broker: i32) -> BrokerLoad {
         self.topics.get(&(self.topic(index), broker)).copied().unwrap_or_default()
     }
 
@@ -80,7 +80,7 @@ impl<'a> Load<'a> {
 
     /// Whether moving a replica of partition `index` from broker `source` to broker `target` is
     /// guaranteed not to reduce the number of racks that the partition spans.
-    fn keeps_racks(&self, index: usize, source: i32, target: i32) -> bool {
+    fn preserves_rack_count(&self, index: usize, source: i32, target: i32) -> bool {
         let is_known = |id: &i32| *id == source || self.brokers.contains(*id);
         self.brokers.in_same_rack(source, target)
             || self.shares_rack(index, source, source)
@@ -92,7 +92,8 @@ impl<'a> Load<'a> {
     /// racks only if `source` is unavailable.
     pub(super) fn can_move(&self, index: usize, source: i32, target: i32) -> bool {
         !self.replicas(index).contains(&target)
-            && (self.keeps_racks(index, source, target) || !self.brokers.is_available(source))
+            && (self.preserves_rack_count(index, source, target)
+                || !self.brokers.is_available(source))
     }
 
     pub(super) fn targets(&self, index: usize, source: i32) -> impl Iterator<Item = i32> {
@@ -103,11 +104,13 @@ impl<'a> Load<'a> {
     /// the one with the fewest replicas of the topic, then the one with the least data.
     pub(super) fn best_target(&self, index: usize, source: i32) -> Option<i32> {
         self.targets(index, source).min_by_key(|id| {
-            let total = self.total(*id);
+            let total = self.broker_total(*id);
             let bytes = if self.size(index) > 0 { total.bytes } else { 0 };
-            let in_topic = self.in_topic(index, *id).replicas;
-            let racks =
-                (self.shares_rack(index, source, *id), !self.keeps_racks(index, source, *id));
+            let in_topic = self.topic_load(index, *id).replicas;
+            let racks = (
+                self.shares_rack(index, source, *id),
+                !self.preserves_rack_count(index, source, *id),
+            );
             (racks, in_topic, bytes, total.replicas)
         })
     }
@@ -123,25 +126,25 @@ impl<'a> Load<'a> {
     }
 
     fn change(&mut self, index: usize, change: impl FnOnce(&mut [i32])) {
-        self.count(index, false);
+        self.adjust_load(index, false);
         change(&mut self.after[index].replicas);
-        self.count(index, true);
+        self.adjust_load(index, true);
     }
 
     /// Adds a partition to the load of its brokers, or subtracts it if `adds` is false.
-    fn count(&mut self, index: usize, adds: bool) {
+    fn adjust_load(&mut self, index: usize, adds: bool) {
         let (topic, size) = (self.topic(index), self.sizes[index]);
         for (position, id) in self.after[index].replicas.iter().enumerate() {
             let leaders = usize::from(position == 0);
             let total = self.totals.entry(*id).or_default();
             for share in [total, self.topics.entry((topic, *id)).or_default()] {
                 *share = match adds {
-                    true => Share {
+                    true => BrokerLoad {
                         replicas: share.replicas + 1,
                         leaders: share.leaders + leaders,
                         bytes: share.bytes + size,
                     },
-                    false => Share {
+                    false => BrokerLoad {
                         replicas: share.replicas - 1,
                         leaders: share.leaders - leaders,
                         bytes: share.bytes - size,

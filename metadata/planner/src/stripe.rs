@@ -13,9 +13,8 @@ use std::ops::Range;
 
 use crate::brokers::{Availability, Brokers};
 
-/// Why new partitions cannot be placed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shortage {
+pub enum PlacementError {
     /// The replication factor exceeds the number of brokers that are not excluded.
     TooFewBrokers { usable: usize },
     /// Every usable broker is fenced, so a new partition would have no leader.
@@ -29,13 +28,13 @@ pub fn stripe(
     seed: u64,
     partitions: Range<usize>,
     replication_factor: usize,
-) -> Result<Vec<Vec<i32>>, Shortage> {
+) -> Result<Vec<Vec<i32>>, PlacementError> {
     let mut racks = Racks::new(brokers, seed);
     if replication_factor > racks.total {
-        return Err(Shortage::TooFewBrokers { usable: racks.total });
+        return Err(PlacementError::TooFewBrokers { usable: racks.total });
     }
     if racks.unfenced == 0 {
-        return Err(Shortage::AllFenced);
+        return Err(PlacementError::AllFenced);
     }
     let placements = (0..partitions.end).map(|_| racks.place(replication_factor));
     Ok(placements.skip(partitions.start).collect())
@@ -88,10 +87,10 @@ impl Racks {
         let mut racks: Vec<Rack> = racks.into_values().collect();
         for rack in &mut racks {
             for round_robin in [&mut rack.unfenced, &mut rack.fenced] {
-                round_robin.offset = random.below(round_robin.brokers.len());
+                round_robin.offset = random.next_below(round_robin.brokers.len());
             }
         }
-        let offset = random.below(racks.len());
+        let offset = random.next_below(racks.len());
         Self { racks, total, unfenced, offset, round: 0, random }
     }
 
@@ -103,8 +102,8 @@ impl Racks {
             self.round = 0;
         }
         for rack in &mut self.racks {
-            rack.unfenced.begin();
-            rack.fenced.begin();
+            rack.unfenced.start_partition();
+            rack.fenced.start_partition();
         }
         let rack_count = self.racks.len();
         let first = (0..rack_count)
@@ -142,7 +141,7 @@ impl Rack {
 }
 
 impl RoundRobin {
-    fn begin(&mut self) {
+    fn start_partition(&mut self) {
         self.taken = 0;
         if !self.brokers.is_empty() {
             self.offset = (self.offset + 1) % self.brokers.len();
@@ -161,7 +160,7 @@ impl RoundRobin {
 struct SplitMix64(u64);
 
 impl SplitMix64 {
-    fn below(&mut self, bound: usize) -> usize {
+    fn next_below(&mut self, bound: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -171,7 +170,7 @@ impl SplitMix64 {
 
     fn shuffle<T>(&mut self, items: &mut [T]) {
         for index in (1..items.len()).rev() {
-            items.swap(index, self.below(index + 1));
+            items.swap(index, self.next_below(index + 1));
         }
     }
 }

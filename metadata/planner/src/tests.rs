@@ -52,7 +52,7 @@ fn a_topic_is_placed_on_the_brokers_that_are_named() {
 }
 
 #[test]
-fn a_drained_broker_has_nothing_and_nobody_else_loses_anything() {
+fn draining_moves_only_the_replicas_of_the_drained_broker() {
     let racks = racks(&[(1, ""), (2, ""), (3, ""), (4, "")]);
     let before = partitions(&[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2], &[1, 3, 2], &[4, 2, 3]]);
     let plan = drain(&before, &racks, &Sizes::new(), 1).unwrap();
@@ -170,7 +170,7 @@ impl Cluster {
         cluster
     }
 
-    fn span(&self, replicas: &[i32]) -> usize {
+    fn rack_count(&self, replicas: &[i32]) -> usize {
         BTreeSet::from_iter(replicas.iter().map(|id| self.racks[id])).len()
     }
 
@@ -190,7 +190,10 @@ fn balancing_never_lowers_the_number_of_racks() {
     for cluster in (0..500).map(Cluster::generate) {
         for moved in balance(&cluster.partitions, &cluster.brokers, &cluster.sizes) {
             let before = cluster.check_move(&moved);
-            assert!(cluster.span(&moved.replicas) >= cluster.span(before), "{moved:?} {cluster:?}");
+            assert!(
+                cluster.rack_count(&moved.replicas) >= cluster.rack_count(before),
+                "{moved:?} {cluster:?}"
+            );
             checked += 1;
         }
     }
@@ -208,9 +211,14 @@ fn draining_reaches_as_many_racks_as_any_replacement() {
             let staying: Vec<i32> = before.iter().copied().filter(|id| *id != 1).collect();
             if staying.iter().all(|id| cluster.brokers.contains(*id)) {
                 let targets = cluster.brokers.available().filter(|id| !before.contains(id));
-                let best =
-                    targets.map(|id| cluster.span(&[staying.clone(), vec![id]].concat())).max();
-                assert_eq!(Some(cluster.span(&moved.replicas)), best, "{moved:?} {cluster:?}");
+                let best = targets
+                    .map(|id| cluster.rack_count(&[staying.clone(), vec![id]].concat()))
+                    .max();
+                assert_eq!(
+                    Some(cluster.rack_count(&moved.replicas)),
+                    best,
+                    "{moved:?} {cluster:?}"
+                );
                 checked += 1;
             }
         }
@@ -230,8 +238,8 @@ fn a_new_partition_spans_as_many_racks_as_it_can() {
             let placed = stripe(&cluster.brokers, seed, 0..10, factor);
             assert_eq!(placed.is_ok(), has_leader && factor <= usable.len(), "{cluster:?}");
             for replicas in placed.unwrap_or_default() {
-                let best = cluster.span(&usable).min(factor);
-                assert_eq!(cluster.span(&replicas), best, "{replicas:?} {cluster:?}");
+                let best = cluster.rack_count(&usable).min(factor);
+                assert_eq!(cluster.rack_count(&replicas), best, "{replicas:?} {cluster:?}");
                 assert!(replicas.iter().all(|id| usable.contains(id)), "{replicas:?} {cluster:?}");
             }
         }

@@ -3,12 +3,12 @@
 //! A process that exits closes its sockets: its connections break, and from then on its port
 //! refuses new ones. A network that drops packets does neither, nor does a paused process. A
 //! firewall or a stopped proxy also refuses connections, so a refused connection is only a hint:
-//! callers act on it for a peer that they have reached before ([`accepts`]), and epochs and leases
+//! callers act on it for a peer that they have reached before ([`accepts_connections`]), and epochs and leases
 //! keep a false positive safe.
 //!
 //! - [`refuses_at_once`]: controllers of a raft quorum probe their leader before they vote.
 //! - [`until_refused`]: the active controller probes a broker whose stream broke.
-//! - [`until_ended`]: in ZooKeeper mode a standby watches the active controller.
+//! - [`wait_for_process_exit`]: in ZooKeeper mode a standby watches the active controller.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -38,25 +38,25 @@ const BACKOFF_MAX: Duration = Duration::from_millis(500);
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Whether a connection can be established.
-pub async fn accepts(address: &str) -> bool {
+pub async fn accepts_connections(address: &str) -> bool {
     matches!(timeout(LONG.deadline, connect(address)).await, Ok(Ok(_)))
 }
 
 /// Whether the port currently refuses connections. Returns within 100 ms.
 pub async fn refuses_at_once(address: &str) -> bool {
-    refuses(address, &SHORT).await
+    refuses_connections(address, &SHORT).await
 }
 
 /// Waits until the port refuses connections. Calls `on_alive` once if the first probe is not
 /// refused.
 pub async fn until_refused(address: &str, on_alive: impl FnOnce()) {
-    if refuses(address, &LONG).await {
+    if refuses_connections(address, &LONG).await {
         return;
     }
     on_alive();
     loop {
         sleep(PROBE_INTERVAL).await;
-        if refuses(address, &LONG).await {
+        if refuses_connections(address, &LONG).await {
             return;
         }
     }
@@ -66,7 +66,7 @@ pub async fn until_refused(address: &str, on_alive: impl FnOnce()) {
 ///
 /// Never returns unless a connection has succeeded at least once. The address may simply be wrong,
 /// and controllers would then keep deposing each other.
-pub async fn until_ended(address: &str) {
+pub async fn wait_for_process_exit(address: &str) {
     let mut has_connected = false;
     let mut backoff = BACKOFF_MIN;
     loop {
@@ -87,11 +87,11 @@ pub async fn until_ended(address: &str) {
     }
 }
 
-async fn refuses(address: &str, timeouts: &Timeouts) -> bool {
-    timeout(timeouts.deadline, refused(address, timeouts.open_for)).await.unwrap_or(false)
+async fn refuses_connections(address: &str, timeouts: &Timeouts) -> bool {
+    timeout(timeouts.deadline, probe_for_refusal(address, timeouts.open_for)).await.unwrap_or(false)
 }
 
-async fn refused(address: &str, open_for: Duration) -> bool {
+async fn probe_for_refusal(address: &str, open_for: Duration) -> bool {
     let started = Instant::now();
     loop {
         match connect(address).await {
@@ -146,7 +146,7 @@ mod tests {
         for timeouts in [SHORT, LONG] {
             let (listener, address) = listen().await;
             let timeouts = Timeouts { deadline: Duration::from_secs(60), ..timeouts };
-            let probe = tokio::spawn(async move { refuses(&address, &timeouts).await });
+            let probe = tokio::spawn(async move { refuses_connections(&address, &timeouts).await });
             drop(listener.accept().await.unwrap());
             drop(listener);
             assert!(probe.await.unwrap());
@@ -169,7 +169,7 @@ mod tests {
     #[tokio::test]
     async fn a_process_ends_when_its_connections_break_and_its_port_refuses() {
         let (listener, address) = listen().await;
-        let watching = tokio::spawn(async move { until_ended(&address).await });
+        let watching = tokio::spawn(async move { wait_for_process_exit(&address).await });
         let (first, _) = listener.accept().await.unwrap();
         // Close the connection but keep listening: the probe must not report that the process
         // exited.
@@ -186,7 +186,7 @@ mod tests {
         let (listener, refusing) = listen().await;
         drop(listener);
         for address in ["no such address", &refusing] {
-            let waited = timeout(Duration::from_millis(50), until_ended(address)).await;
+            let waited = timeout(Duration::from_millis(50), wait_for_process_exit(address)).await;
             assert!(waited.is_err(), "{address}");
         }
     }

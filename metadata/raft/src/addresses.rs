@@ -25,14 +25,14 @@ use tokio::time::timeout;
 
 use crate::config::Addresses;
 use crate::joint_consensus::CHANGE_TIMEOUT;
-use crate::peer::Links;
+use crate::peer::PeerConnections;
 use crate::types::{Member, Membership, NodeKey, Raft};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct AddressTracker {
     pub raft: Raft,
-    pub links: Arc<Links>,
+    pub links: Arc<PeerConnections>,
     pub configured: Addresses,
 }
 
@@ -59,7 +59,7 @@ impl AddressTracker {
         stored: &str,
     ) -> Option<(NodeKey, Member)> {
         let candidates = self.candidates(members, key, stored);
-        self.links.routes.restrict(key, &candidates, stored);
+        self.links.routes.reset_unless_candidate(key, &candidates, stored);
         let own = members.get_node(&self.links.identity.key).zip(self.configured.own.as_ref());
         let must_announce = own.is_some_and(|(node, own)| node.endpoint != *own);
         if candidates == [stored] && !must_announce {
@@ -83,8 +83,11 @@ impl AddressTracker {
     /// The addresses at which a quorum member may be reachable, in order of preference.
     fn candidates(&self, members: &Membership, key: NodeKey, stored: &str) -> Vec<String> {
         let is_me = key == self.links.identity.key;
-        let announced =
-            if is_me { self.configured.own.clone() } else { self.links.routes.announced(key) };
+        let announced = if is_me {
+            self.configured.own.clone()
+        } else {
+            self.links.routes.announced_address(key)
+        };
         let all = [self.configured.voters.get(&key.id).cloned(), Some(stored.into()), announced];
         let mut candidates = Vec::from_iter(all.into_iter().flatten());
         // Drop this controller's own loopback addresses if other members are on other machines,
@@ -100,7 +103,8 @@ impl AddressTracker {
 
     async fn first_responding(&self, key: NodeKey, addresses: &[String]) -> Option<usize> {
         let own = self.configured.own.as_deref();
-        let responses = join_all(addresses.iter().map(|it| self.links.announce(key, it, own)));
+        let responses =
+            join_all(addresses.iter().map(|it| self.links.announce_address(key, it, own)));
         responses.await.into_iter().position(|responded| responded)
     }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 
 use crate::config::Voter;
-use crate::peer::Links;
+use crate::peer::PeerConnections;
 use crate::types::{Member, NodeKey, Raft};
 use crate::warning_limiter::WarningLimiter;
 
@@ -26,7 +26,7 @@ pub(crate) fn is_bootstrapper(me: NodeKey, initial: &[Voter]) -> bool {
 }
 
 /// Tries to bootstrap the quorum until this controller belongs to one.
-pub(crate) async fn run(raft: Raft, links: Arc<Links>, initial: Vec<Voter>) {
+pub(crate) async fn run(raft: Raft, links: Arc<PeerConnections>, initial: Vec<Voter>) {
     let (warnings, mut pause) = (WarningLimiter::default(), RETRY_FIRST);
     loop {
         match raft.is_initialized().await {
@@ -50,7 +50,7 @@ pub(crate) async fn run(raft: Raft, links: Arc<Links>, initial: Vec<Voter>) {
 
 /// Returns the initial members, if all of them respond and none belongs to a quorum yet.
 async fn collect_members(
-    links: &Links,
+    links: &PeerConnections,
     initial: &[Voter],
 ) -> Result<BTreeMap<NodeKey, Member>, String> {
     let me = links.identity.key;

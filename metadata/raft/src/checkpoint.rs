@@ -41,7 +41,7 @@ impl SyncPoint {
     /// Whether a database at this position still has every write up to `synced`. That is the case
     /// if its sequence number is higher. If the numbers are equal, the digests must also match,
     /// unless `synced` has none.
-    pub(crate) fn covers(self, synced: Self) -> bool {
+    pub(crate) fn includes_writes_up_to(self, synced: Self) -> bool {
         let same_contents = synced.digest.is_none() || self.digest == synced.digest;
         self.sequence > synced.sequence || (self.sequence == synced.sequence && same_contents)
     }

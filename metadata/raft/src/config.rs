@@ -160,7 +160,7 @@ impl RaftConfig {
     /// for a random time between the minimum and the maximum. With a lease of 3/5 and a wait of 2/5
     /// to 3/5, the sum is 1 to 6/5 of Kafka's election timeout. A leader that is partitioned from
     /// the majority knows that its lease has expired before another voter can be elected.
-    pub(crate) fn openraft(&self) -> Result<Config, OpenError> {
+    pub(crate) fn to_openraft_config(&self) -> Result<Config, OpenError> {
         self.check()?;
         let timing = self.timing();
         let millis = |duration: Duration| duration.as_millis() as u64;
@@ -246,10 +246,10 @@ mod tests {
 
     #[test]
     fn the_election_timeout_is_the_lease_plus_the_minimum_wait() {
-        let raft = config().openraft().unwrap();
+        let raft = config().to_openraft_config().unwrap();
         assert_eq!(raft.election_timeout_max + raft.election_timeout_min, 1000);
         let fast = RaftConfig { election_timeout_ms: 300, heartbeat_interval_ms: 50, ..config() };
-        assert_eq!(fast.openraft().unwrap().election_timeout_max, 180);
+        assert_eq!(fast.to_openraft_config().unwrap().election_timeout_max, 180);
     }
 
     #[test]
@@ -265,8 +265,12 @@ mod tests {
             RaftConfig { initial_controllers: vec![voter.clone(), voter.clone()], ..config() },
             RaftConfig { initial_controllers: vec![other], ..config() },
         ] {
-            assert!(matches!(bad.openraft(), Err(OpenError::Config(_))), "{bad:?}");
+            assert!(matches!(bad.to_openraft_config(), Err(OpenError::Config(_))), "{bad:?}");
         }
-        assert!(RaftConfig { initial_controllers: vec![voter], ..config() }.openraft().is_ok());
+        assert!(
+            RaftConfig { initial_controllers: vec![voter], ..config() }
+                .to_openraft_config()
+                .is_ok()
+        );
     }
 }

@@ -52,12 +52,21 @@ impl Database {
     ) -> Result<Self, OpenError> {
         let (flusher, queue) = mpsc::channel(FLUSH_QUEUE_MAX);
         let database = Self { storage: storage.clone(), flusher };
-        database.claim(directory, Identity { cluster_id: cluster_id.to_owned(), key }).await?;
+        database
+            .write_or_verify_identity(
+                directory,
+                Identity { cluster_id: cluster_id.to_owned(), key },
+            )
+            .await?;
         tokio::spawn(run_flusher(storage, queue));
         Ok(database)
     }
 
-    async fn claim(&self, directory: &Path, ours: Identity) -> Result<(), OpenError> {
+    async fn write_or_verify_identity(
+        &self,
+        directory: &Path,
+        ours: Identity,
+    ) -> Result<(), OpenError> {
         let name = |it: &Identity| format!("controller {} of cluster {}", it.key, it.cluster_id);
         match self.get::<Identity>(IDENTITY) {
             Ok(None) => {
@@ -92,7 +101,7 @@ impl Database {
     }
 
     /// Returns once everything written so far is on disk.
-    pub(crate) async fn flushed(&self) -> io::Result<()> {
+    pub(crate) async fn wait_until_flushed(&self) -> io::Result<()> {
         let (done, outcome) = oneshot::channel();
         self.on_flushed(Box::new(move |result| drop(done.send(result)))).await?;
         outcome.await.map_err(|_| closed())?

@@ -42,7 +42,7 @@ impl DivergenceCheck {
         let Some(id) = ids.into_iter().find(|id| is_out_of_order(*id, committed)) else {
             return Ok(());
         };
-        let conflict = ConflictKind::Forked.because(format!(
+        let conflict = ConflictKind::Forked.with_detail(format!(
             "controller {} has committed raft entry {} in term {}, but its leader {} has entry {} \
              in term {}",
             metrics.id.id,

@@ -14,7 +14,7 @@ use openraft::raft::TransferLeaderRequest;
 use recorder::{ControllerFailure, Event, record};
 use tokio::runtime::Handle;
 
-use crate::peer::Links;
+use crate::peer::PeerConnections;
 use crate::types::{Metrics, NodeKey, Raft, Vote};
 
 /// The number of pre-vote rounds before falling back to the election timer.
@@ -22,7 +22,7 @@ const ROUNDS: u32 = 8;
 
 pub(crate) struct Failover {
     raft: Raft,
-    links: Arc<Links>,
+    links: Arc<PeerConnections>,
     enabled: bool,
     /// Ensures that only one attempt to get elected runs at a time.
     campaigning: AtomicBool,
@@ -45,7 +45,7 @@ impl StreamGuard {
     }
 
     /// Records that the peer has ended the stream itself.
-    pub(crate) fn end(mut self) {
+    pub(crate) fn mark_closed_by_peer(mut self) {
         self.has_ended = true;
     }
 }
@@ -53,19 +53,19 @@ impl StreamGuard {
 impl Drop for StreamGuard {
     fn drop(&mut self) {
         if !self.has_ended {
-            self.failover.suspect(self.peer);
+            self.failover.on_stream_broken(self.peer);
         }
     }
 }
 
 impl Failover {
-    pub(crate) fn new(raft: Raft, links: Arc<Links>, enabled: bool) -> Arc<Self> {
+    pub(crate) fn new(raft: Raft, links: Arc<PeerConnections>, enabled: bool) -> Arc<Self> {
         Arc::new(Self { raft, links, enabled, campaigning: AtomicBool::new(false) })
     }
 
     /// Handles a broken stream from `peer`. If it is the leader, checks in the background whether
     /// it has exited.
-    fn suspect(self: &Arc<Self>, peer: NodeKey) {
+    fn on_stream_broken(self: &Arc<Self>, peer: NodeKey) {
         if !self.enabled || self.leader().is_none_or(|(leader, _)| leader != peer) {
             return;
         }
@@ -84,7 +84,7 @@ impl Failover {
     /// Ends the raft leader's lease if its process has exited, so that this voter can vote at once.
     /// Returns whether it ended the lease. `candidate` is the sender of a vote request, if any. If
     /// that is the leader itself, the leader must have restarted.
-    pub(crate) async fn release_dead_leader(&self, candidate: Option<NodeKey>) -> bool {
+    pub(crate) async fn revoke_dead_leader_lease(&self, candidate: Option<NodeKey>) -> bool {
         let Some((leader, vote)) = self.leader().filter(|_| self.enabled) else { return false };
         if leader == self.links.identity.key {
             return false;
@@ -109,7 +109,7 @@ impl Failover {
 
     async fn campaign(&self) {
         let Some((leader, vote)) = self.leader() else { return };
-        if !self.release_dead_leader(None).await {
+        if !self.revoke_dead_leader_lease(None).await {
             return;
         }
         tracing::info!(
@@ -125,7 +125,7 @@ impl Failover {
     async fn elect_staggered(&self, dead: Option<NodeKey>, done: impl Fn(&Metrics) -> bool) {
         let step = (self.links.timing.election_timeout / 20)
             .clamp(Duration::from_millis(20), Duration::from_millis(60));
-        let mut wait = step * self.rank(dead);
+        let mut wait = step * self.voter_rank(dead);
         let mut metrics = self.raft.metrics();
         for _ in 0..ROUNDS {
             let elected = tokio::time::timeout(wait, async {
@@ -143,7 +143,7 @@ impl Failover {
     }
 
     /// This controller's position among the voters, excluding the `dead` one.
-    fn rank(&self, dead: Option<NodeKey>) -> u32 {
+    fn voter_rank(&self, dead: Option<NodeKey>) -> u32 {
         let me = self.links.identity.key;
         let alive = self.raft.voter_ids().filter(|voter| Some(*voter) != dead);
         let before = alive.filter(|voter| *voter < me).count();

@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, Weak};
 
 use futures::Stream;
-use grpc::auth::{Guard, Role, Secret};
+use grpc::auth::{AuthGuard, Role, Secret};
 use grpc::raft_server::{Raft as Service, RaftServer};
 use grpc::{MESSAGE_BYTES_MAX, RaftFrame};
 use tonic::service::interceptor::InterceptedService;
@@ -39,11 +39,14 @@ impl Groups {
         &self,
         secret: Option<Secret>,
         cluster_id: &str,
-    ) -> InterceptedService<RaftServer<impl Service + use<>>, Guard> {
+    ) -> InterceptedService<RaftServer<impl Service + use<>>, AuthGuard> {
         let server = RaftServer::new(self.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        InterceptedService::new(server, Guard::new(secret, cluster_id).only(Role::Controller))
+        InterceptedService::new(
+            server,
+            AuthGuard::new(secret, cluster_id).restrict_to(Role::Controller),
+        )
     }
 
     fn find<T>(&self, request: &Request<T>) -> Result<Arc<RaftService>, Status> {

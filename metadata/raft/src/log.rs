@@ -62,14 +62,14 @@ impl LogStore {
     /// Scans the whole raft log, which verifies its checksums, and returns the index of the first
     /// lost entry, if any. `covered` is the last entry in the newest valid snapshot.
     /// `snapshot_index` is the index of the newest snapshot file, valid or not.
-    pub(crate) fn find_loss(
+    pub(crate) fn find_first_lost_entry(
         &self,
         covered: Option<LogId>,
         snapshot_index: Option<u64>,
     ) -> io::Result<Option<u64>> {
         let after = |id: Option<LogId>| id.map_or(0, |it| it.index + 1);
         // Also check the unpurged entries that a snapshot covers, because raft reads those too.
-        let (mut next, mut gap) = (after(self.purged()?).min(after(covered)), false);
+        let (mut next, mut gap) = (after(self.last_purged_id()?).min(after(covered)), false);
         self.database.storage.scan(0..u64::MAX, &mut |index, _| {
             gap = index > next;
             next += u64::from(index == next);
@@ -82,8 +82,7 @@ impl LogStore {
         Ok((snapshot_index >= Some(next)).then_some(next))
     }
 
-    /// The id of the last entry that was purged.
-    pub(crate) fn purged(&self) -> io::Result<Option<LogId>> {
+    pub(crate) fn last_purged_id(&self) -> io::Result<Option<LogId>> {
         Ok(self.database.get::<format::LogId>(PURGED)?.map(Into::into))
     }
 }
@@ -129,7 +128,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
-        let last_purged_log_id = self.purged()?;
+        let last_purged_log_id = self.last_purged_id()?;
         let last_log_id = match self.database.storage.last()? {
             Some(value) => {
                 let last = decode::<format::Entry>(|| "the last raft entry".into(), &value)?;
@@ -146,7 +145,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         self.database.put(VOTE, &format::Vote::from(*vote))?;
-        self.database.flushed().await
+        self.database.wait_until_flushed().await
     }
 
     /// Saves the commit position without a sync. A controller that restarts with an older value

@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use crate::snapshot::{self, SnapshotFile};
 use crate::storage::BlockingWork;
 use crate::types::{
-    Applied, Batch, Entry, FormatError, LogId, Membership, SnapshotMeta, TypeConfig,
+    ApplyResult, Batch, Entry, FormatError, LogId, Membership, SnapshotMeta, TypeConfig,
 };
 
 type MachineSnapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFile>;
@@ -50,12 +50,12 @@ impl State {
     }
 
     /// Applies the next entry of the raft log to this state.
-    pub(crate) fn replay(&mut self, Entry { log_id, payload }: Entry) -> io::Result<Applied> {
+    pub(crate) fn replay(&mut self, Entry { log_id, payload }: Entry) -> io::Result<ApplyResult> {
         let outcome = match payload {
-            EntryPayload::Blank => Applied::Done,
+            EntryPayload::Blank => ApplyResult::Done,
             EntryPayload::Membership(membership) => {
                 self.membership = Membership::new(Some(log_id), membership);
-                Applied::Done
+                ApplyResult::Done
             }
             EntryPayload::Normal(batch) => {
                 self.apply(log_id, batch.epoch, &records_of(log_id, &batch)?)
@@ -70,23 +70,23 @@ impl State {
     ///
     /// A log entry has the term of the leader that appended it. A batch that was computed in an
     /// earlier term is rejected, because the metadata it was based on may have changed since.
-    fn apply(&mut self, log_id: LogId, epoch: ControllerEpoch, records: &[Record]) -> Applied {
+    fn apply(&mut self, log_id: LogId, epoch: ControllerEpoch, records: &[Record]) -> ApplyResult {
         let newest = self.epoch.max(ControllerEpoch {
             generation: self.epoch.generation,
             term: log_id.leader_id.term,
         });
         if epoch < newest || epoch.term != log_id.leader_id.term {
-            return Applied::Fenced(newest);
+            return ApplyResult::Fenced(newest);
         }
         if let Err(CommitError::Fenced { current, .. }) =
-            switch::check(self.image.mode.as_deref(), epoch, records)
+            switch::check_commit(self.image.mode.as_deref(), epoch, records)
         {
-            return Applied::Fenced(current);
+            return ApplyResult::Fenced(current);
         }
         self.epoch = epoch;
         self.offset = log_id.index;
         records.iter().for_each(|record| self.image.apply(record));
-        Applied::Done
+        ApplyResult::Done
     }
 }
 
@@ -117,12 +117,12 @@ impl SharedState {
     }
 
     /// The recent images and their offsets, oldest first.
-    pub(crate) fn recent(&self) -> Vec<(Offset, ClusterImage)> {
+    pub(crate) fn recent_images(&self) -> Vec<(Offset, ClusterImage)> {
         let recent = locks::strict::lock(&self.recent);
         recent.iter().cloned().collect()
     }
 
-    fn remember(&self, offset: Offset, image: ClusterImage) {
+    fn cache_recent_image(&self, offset: Offset, image: ClusterImage) {
         let mut recent = locks::strict::lock(&self.recent);
         if recent.len() == RECENT_IMAGES {
             recent.pop_front();
@@ -132,12 +132,12 @@ impl SharedState {
 
     /// Applies a committed raft log entry. Only [`StateMachine`] calls this, one entry at a time,
     /// so there are no concurrent changes.
-    fn apply(&self, entry: Entry) -> io::Result<Applied> {
+    fn apply(&self, entry: Entry) -> io::Result<ApplyResult> {
         let is_batch = matches!(entry.payload, EntryPayload::Normal(_));
         let mut next = self.lock().clone();
         let outcome = next.replay(entry)?;
-        if is_batch && outcome == Applied::Done {
-            self.remember(next.offset, next.image.clone());
+        if is_batch && outcome == ApplyResult::Done {
+            self.cache_recent_image(next.offset, next.image.clone());
         }
         self.replace(next);
         Ok(outcome)
@@ -146,7 +146,7 @@ impl SharedState {
 
 fn records_of(log_id: LogId, batch: &Batch) -> io::Result<Vec<Record>> {
     Ok(decode_records(&batch.records).map_err(|error| {
-        FormatError::of_records(format!("the batch of raft entry {}", log_id.index), error)
+        FormatError::from_decode_error(format!("the batch of raft entry {}", log_id.index), error)
     })?)
 }
 
@@ -154,14 +154,14 @@ pub(crate) struct StateMachine {
     directory: PathBuf,
     blocking_work: BlockingWork,
     state: SharedState,
-    latest: Latest,
+    latest: LatestSnapshot,
 }
 
 /// The latest snapshot, which the leader sends to followers that are too far behind.
 #[derive(Clone, Default)]
-struct Latest(Arc<Mutex<Option<(SnapshotMeta, SnapshotFile)>>>);
+struct LatestSnapshot(Arc<Mutex<Option<(SnapshotMeta, SnapshotFile)>>>);
 
-impl Latest {
+impl LatestSnapshot {
     fn set(&self, meta: SnapshotMeta, file: SnapshotFile) {
         let mut latest = locks::strict::lock(&self.0);
         if latest.as_ref().is_none_or(|(before, _)| before.last_log_id <= meta.last_log_id) {
@@ -183,7 +183,7 @@ impl StateMachine {
         newest: Option<(SnapshotFile, State)>,
         blocking_work: BlockingWork,
     ) -> Self {
-        let (latest, state) = (Latest::default(), SharedState::default());
+        let (latest, state) = (LatestSnapshot::default(), SharedState::default());
         if let Some((file, loaded)) = newest {
             latest.set(loaded.meta(), file);
             state.replace(loaded);
@@ -198,7 +198,7 @@ impl StateMachine {
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotData = SnapshotFile;
-    type SnapshotBuilder = Builder;
+    type SnapshotBuilder = SnapshotBuilder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, Membership)> {
         let state = self.state.lock();
@@ -214,7 +214,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let (entries, responders): (Vec<_>, Vec<_>) = chunk.into_iter().unzip();
             let state = self.state.clone();
             let apply = move || entries.into_iter().map(|entry| state.apply(entry)).collect();
-            let outcomes: Vec<Applied> = self.blocking_work.run(apply).await?;
+            let outcomes: Vec<ApplyResult> = self.blocking_work.run(apply).await?;
             for (responder, outcome) in responders.into_iter().zip(outcomes) {
                 if let Some(responder) = responder {
                     responder.send(outcome);
@@ -224,8 +224,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(())
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
-        Builder {
+    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
+        SnapshotBuilder {
             directory: self.directory.clone(),
             blocking_work: self.blocking_work,
             state: self.state.lock().clone(),
@@ -256,14 +256,14 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 }
 
 /// Writes a snapshot from a copy of the state, while the state machine continues to apply entries.
-pub(crate) struct Builder {
+pub(crate) struct SnapshotBuilder {
     directory: PathBuf,
     blocking_work: BlockingWork,
     state: State,
-    latest: Latest,
+    latest: LatestSnapshot,
 }
 
-impl RaftSnapshotBuilder<TypeConfig> for Builder {
+impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = SnapshotFile;
 
     async fn build_snapshot(&mut self) -> io::Result<MachineSnapshot> {
@@ -304,7 +304,7 @@ mod tests {
         LogId::new(LeaderId::new(term, key).to_committed(), index)
     }
 
-    fn apply(state: &mut State, term: u64, epoch: (u32, u64), id: &str) -> Applied {
+    fn apply(state: &mut State, term: u64, epoch: (u32, u64), id: &str) -> ApplyResult {
         let epoch = ControllerEpoch { generation: epoch.0, term: epoch.1 };
         state.apply(log_id(term, 1), epoch, &[Record::Cluster(Cluster { id: id.into() })])
     }
@@ -339,11 +339,11 @@ mod tests {
     #[test]
     fn a_batch_from_an_earlier_term_is_fenced() {
         let mut state = State::default();
-        assert_eq!(apply(&mut state, 3, (1, 3), "first"), Applied::Done);
+        assert_eq!(apply(&mut state, 3, (1, 3), "first"), ApplyResult::Done);
         let newest = ControllerEpoch { generation: 1, term: 4 };
-        assert_eq!(apply(&mut state, 4, (1, 3), "late"), Applied::Fenced(newest));
+        assert_eq!(apply(&mut state, 4, (1, 3), "late"), ApplyResult::Fenced(newest));
         assert_eq!(state.image.cluster_id.as_deref(), Some("first"));
-        assert_eq!(apply(&mut state, 4, (1, 4), "second"), Applied::Done);
+        assert_eq!(apply(&mut state, 4, (1, 4), "second"), ApplyResult::Done);
         assert_eq!(state.image.cluster_id.as_deref(), Some("second"));
     }
 
@@ -359,8 +359,8 @@ mod tests {
     #[test]
     fn an_older_generation_is_fenced_in_any_term() {
         let mut state = State::default();
-        assert_eq!(apply(&mut state, 3, (5, 3), "new"), Applied::Done);
-        assert!(matches!(apply(&mut state, 9, (4, 9), "old"), Applied::Fenced(_)));
+        assert_eq!(apply(&mut state, 3, (5, 3), "new"), ApplyResult::Done);
+        assert!(matches!(apply(&mut state, 9, (4, 9), "old"), ApplyResult::Fenced(_)));
         assert_eq!(state.image.cluster_id.as_deref(), Some("new"));
     }
 }

@@ -61,7 +61,7 @@ impl MemoryDisk {
     pub fn open(&self) -> Arc<dyn Storage> {
         let mut contents = self.lock();
         contents.owner += 1;
-        Arc::new(Opened { disk: self.clone(), owner: contents.owner })
+        Arc::new(DiskHandle { disk: self.clone(), owner: contents.owner })
     }
 
     /// Simulates a crash of the process or its machine. `keep` is given the number of unsynced
@@ -118,19 +118,19 @@ impl Tables {
 }
 
 /// One process's handle to the disk.
-struct Opened {
+struct DiskHandle {
     disk: MemoryDisk,
     owner: u64,
 }
 
-impl Opened {
+impl DiskHandle {
     fn contents(&self) -> io::Result<MutexGuard<'_, Contents>> {
         Some(self.disk.lock()).filter(|it| it.owner == self.owner).ok_or_else(closed)
     }
 }
 
 #[async_trait]
-impl Storage for Opened {
+impl Storage for DiskHandle {
     fn get(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
         Ok(self.contents()?.written.values.get(name).map(|value| value.to_vec()))
     }

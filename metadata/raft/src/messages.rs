@@ -106,7 +106,10 @@ impl VoteRequest {
     /// openraft needs the vote of the leader that started a transfer, which the wire format lacks.
     /// A term has at most one leader, so that vote is `own` if `own` elected the leader of the
     /// preceding term. A delayed request from an older transfer thus cannot end a newer lease.
-    pub(crate) fn received_by(self, own: Option<types::Vote>) -> raft::VoteRequest<TypeConfig> {
+    pub(crate) fn into_openraft_request(
+        self,
+        own: Option<types::Vote>,
+    ) -> raft::VoteRequest<TypeConfig> {
         let vote = types::Vote::from(self.vote);
         let preceding_term = vote.leader_id.term.checked_sub(1);
         let leadership_transfer_from = own.filter(|own| {

@@ -38,28 +38,27 @@ use crate::messages::{
     TransferRequest, VoteReply,
 };
 use crate::routes::Routes;
-use crate::sender::Sender;
+use crate::sender::RequestInterceptor;
 use crate::snapshot::SnapshotFile;
 use crate::storage::BlockingWork;
 use crate::types::{Member, NodeKey, TypeConfig, Vote};
 use crate::warning_limiter::WarningLimiter;
 use crate::wire::{CHUNK_BYTES_MAX, Identity, Receiver, message};
 
-type Client = RaftClient<InterceptedService<Channel, Sender>>;
-type Rpc<T> = Result<T, RPCError<TypeConfig>>;
+type Client = RaftClient<InterceptedService<Channel, RequestInterceptor>>;
+type RpcResult<T> = Result<T, RPCError<TypeConfig>>;
 
 /// How long a quorum member must be unreachable before a warning is logged. It is longer than a
 /// normal restart takes.
 const UNREACHABLE_WARNING_DELAY: Duration = Duration::from_secs(5);
 
-/// The connections to the other controllers.
-pub(crate) struct Links {
+pub(crate) struct PeerConnections {
     pub identity: Identity,
     pub timing: Timing,
     /// Where the blocking file I/O of snapshots runs.
     pub blocking_work: BlockingWork,
     pub routes: Routes,
-    sender: Sender,
+    sender: RequestInterceptor,
     /// Overrides of endpoints, by controller.
     addresses: BTreeMap<ControllerId, String>,
     /// Connections by address. The size is bounded by the number of controllers that ever existed.
@@ -69,12 +68,12 @@ pub(crate) struct Links {
     runtime: Handle,
 }
 
-impl Links {
+impl PeerConnections {
     pub(crate) fn new(
         identity: Identity,
         timing: Timing,
         blocking_work: BlockingWork,
-        sender: Sender,
+        sender: RequestInterceptor,
         addresses: BTreeMap<ControllerId, String>,
     ) -> Self {
         let (routes, channels, warnings) = Default::default();
@@ -107,10 +106,16 @@ impl Links {
     }
 
     /// Tells a member this controller's `own` address. Returns whether it responded at `address`.
-    pub(crate) async fn announce(&self, to: NodeKey, address: &str, own: Option<&str>) -> bool {
+    pub(crate) async fn announce_address(
+        &self,
+        to: NodeKey,
+        address: &str,
+        own: Option<&str>,
+    ) -> bool {
         let Ok(channel) = self.shared_channel(address) else { return false };
         let frame = self.identity.frame(Receiver::Exactly(to), &own);
-        let reply = within(self.timing.election_timeout, self.client(channel).hello(frame)).await;
+        let reply =
+            with_timeout(self.timing.election_timeout, self.client(channel).hello(frame)).await;
         let responded = reply.is_ok_and(|it| self.identity.check(it.get_ref()).ok() == Some(to));
         if !responded {
             locks::strict::lock(&self.channels).remove(address);
@@ -127,20 +132,20 @@ impl Links {
         let address = self.address(id, endpoint);
         let mut client = self.client(self.shared_channel(address)?);
         let frame = self.identity.frame(Receiver::AnyDirectory(id), &());
-        let reply = within(self.timing.election_timeout, client.hello(frame)).await;
+        let reply = with_timeout(self.timing.election_timeout, client.hello(frame)).await;
         let checked = reply.and_then(|reply| {
             Ok((
                 self.identity.check_ignoring_directory(reply.get_ref())?,
                 message(reply.get_ref())?,
             ))
         });
-        checked.inspect_err(|status| self.call_failed(id, address, status))
+        checked.inspect_err(|status| self.on_call_failed(id, address, status))
     }
 
     /// Handles a failed call by dropping the gRPC channel to `address`, so that the next call
     /// reconnects. The channel is kept if the call only timed out, was cancelled or hit a resource
     /// limit.
-    fn call_failed(&self, id: ControllerId, address: &str, status: &Status) {
+    fn on_call_failed(&self, id: ControllerId, address: &str, status: &Status) {
         match status.code() {
             Code::DeadlineExceeded | Code::Cancelled | Code::ResourceExhausted => return,
             Code::FailedPrecondition
@@ -200,9 +205,9 @@ impl Links {
 }
 
 /// Creates the peer clients for openraft.
-pub(crate) struct Peers(pub Arc<Links>);
+pub(crate) struct PeerFactory(pub Arc<PeerConnections>);
 
-impl RaftNetworkFactory<TypeConfig> for Peers {
+impl RaftNetworkFactory<TypeConfig> for PeerFactory {
     type Network = Peer;
 
     async fn new_client(&mut self, target: NodeKey, node: &Member) -> Peer {
@@ -215,7 +220,7 @@ pub(crate) struct Peer {
     target: NodeKey,
     /// The peer's address in the raft membership when this client was created.
     stored: String,
-    links: Arc<Links>,
+    links: Arc<PeerConnections>,
 }
 
 impl Peer {
@@ -227,7 +232,7 @@ impl Peer {
         self.links.identity.frame(Receiver::Exactly(self.target), message)
     }
 
-    fn client(&self) -> Rpc<Client> {
+    fn client(&self) -> RpcResult<Client> {
         let channel =
             self.links.shared_channel(&self.address()).map_err(|status| self.error(status))?;
         Ok(self.links.client(channel))
@@ -246,14 +251,14 @@ impl Peer {
         message(reply)
     }
 
-    async fn call<T, F>(&self, option: RPCOption, call: F) -> Rpc<T>
+    async fn call<T, F>(&self, option: RPCOption, call: F) -> RpcResult<T>
     where
         T: DeserializeOwned,
         F: Future<Output = Result<Response<RaftFrame>, Status>>,
     {
         // Use openraft's hard timeout rather than a shorter one, because a voter must sync its vote
         // to disk before it responds. A response after the hard timeout is useless.
-        let reply = within(option.hard_ttl(), call).await;
+        let reply = with_timeout(option.hard_ttl(), call).await;
         reply
             .and_then(|reply| self.decode_reply(&reply.into_inner()))
             .map_err(|status| self.error(status))
@@ -261,7 +266,7 @@ impl Peer {
 
     fn error(&self, status: Status) -> RPCError<TypeConfig> {
         let (id, address) = (self.target.id, self.address());
-        self.links.call_failed(id, &address, &status);
+        self.links.on_call_failed(id, &address, &status);
         if self.links.routes.record_failure(self.target) >= UNREACHABLE_WARNING_DELAY {
             self.links.warnings.report(format!(
                 "Controller {id} does not respond at {address}. Start it, or if it has moved, put \
@@ -273,7 +278,7 @@ impl Peer {
                 NetworkError::from_string(status.message()).into()
             }
             _ => {
-                Unreachable::from_string(format!("{}: {}", self.target, innermost(&status))).into()
+                Unreachable::from_string(format!("{}: {}", self.target, root_cause(&status))).into()
             }
         }
     }
@@ -283,7 +288,7 @@ impl Peer {
         start: SnapshotStart,
         file: SnapshotFile,
         timeout: Duration,
-    ) -> Rpc<SnapshotReply> {
+    ) -> RpcResult<SnapshotReply> {
         let first = self.frame(&start);
         let (identity, to) = (self.links.identity.clone(), Receiver::Exactly(self.target));
         let blocking_work = self.links.blocking_work;
@@ -307,7 +312,7 @@ impl Peer {
             self.links.new_channel(&self.address()).map_err(|status| self.error(status))?;
         let mut client = self.links.client(channel);
         let frames = stream::iter([first]).chain(chunks);
-        let reply = within(timeout, client.snapshot(frames)).await;
+        let reply = with_timeout(timeout, client.snapshot(frames)).await;
         reply
             .and_then(|reply| self.decode_reply(&reply.into_inner()))
             .map_err(|status| self.error(status))
@@ -319,7 +324,7 @@ impl NetVote<TypeConfig> for Peer {
         &mut self,
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Rpc<VoteResponse<TypeConfig>> {
+    ) -> RpcResult<VoteResponse<TypeConfig>> {
         let (voter, term) = (self.target.id, request.vote.leader_id.term);
         record(Event::VoteRequested { voter, term, pre_vote: false });
         let (mut client, frame) =
@@ -331,7 +336,7 @@ impl NetVote<TypeConfig> for Peer {
         &mut self,
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Rpc<VoteResponse<TypeConfig>> {
+    ) -> RpcResult<VoteResponse<TypeConfig>> {
         let (voter, term) = (self.target.id, request.vote.leader_id.term);
         record(Event::VoteRequested { voter, term, pre_vote: true });
         let (mut client, frame) =
@@ -345,7 +350,7 @@ impl NetTransferLeader<TypeConfig> for Peer {
         &mut self,
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Rpc<TransferLeaderResponse<TypeConfig>> {
+    ) -> RpcResult<TransferLeaderResponse<TypeConfig>> {
         let (mut client, frame) = (self.client()?, self.frame(&TransferRequest::from(request)));
         self.call(option, client.transfer_leader(frame)).await.map(TransferReply::into)
     }
@@ -364,7 +369,7 @@ impl NetStreamAppend<TypeConfig> for Peer {
         &'s mut self,
         input: S,
         _: RPCOption,
-    ) -> BoxFuture<'s, Rpc<BoxStream<'s, Rpc<AppendResult<TypeConfig>>>>>
+    ) -> BoxFuture<'s, RpcResult<BoxStream<'s, RpcResult<AppendResult<TypeConfig>>>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
@@ -389,7 +394,7 @@ impl NetStreamAppend<TypeConfig> for Peer {
             // heartbeat interval. Otherwise the leader could never reconnect to a follower with a
             // longer round trip, and might never commit.
             let timeout = self.links.timing.election_timeout;
-            let opened = within(timeout, client.append(Request::new(frames))).await;
+            let opened = with_timeout(timeout, client.append(Request::new(frames))).await;
             let peer: &'s Self = self;
             let replies = opened.map_err(|status| peer.error(status))?.into_inner();
             let state = Some((replies, 0u64));
@@ -399,7 +404,8 @@ impl NetStreamAppend<TypeConfig> for Peer {
                     let (mut replies, received) = state?;
                     let reply = loop {
                         let before = sent.load(Relaxed);
-                        let next = within(peer.links.timing.election_timeout, replies.message());
+                        let next =
+                            with_timeout(peer.links.timing.election_timeout, replies.message());
                         match next.await {
                             Err(status)
                                 if status.code() == Code::DeadlineExceeded
@@ -445,8 +451,7 @@ impl NetSnapshot<TypeConfig> for Peer {
     }
 }
 
-/// Runs a call with a timeout.
-async fn within<T>(
+async fn with_timeout<T>(
     timeout: Duration,
     call: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Status> {
@@ -457,7 +462,7 @@ async fn within<T>(
 }
 
 /// The root cause of an error. tonic's own message is only "transport error".
-fn innermost(status: &Status) -> String {
+fn root_cause(status: &Status) -> String {
     let mut last: &(dyn std::error::Error + 'static) = status;
     while let Some(source) = last.source() {
         last = source;
@@ -478,16 +483,16 @@ mod tests {
     async fn openraft_can_back_off_before_a_peer_is_retried() {
         let timeout = Duration::from_secs(10);
         let key = |id| NodeKey { id, directory_id: Uuid::nil() };
-        let links = Links::new(
+        let links = PeerConnections::new(
             Identity { cluster_id: "test".into(), key: key(1) },
             Timing { election_timeout: timeout, lease: timeout, heartbeat: timeout },
             BlockingWork::OnThreads,
-            Sender::new(Credentials::none(), Uuid::nil()),
+            RequestInterceptor::new(Credentials::none(), Uuid::nil()),
             BTreeMap::new(),
         );
         // No server listens on this port.
         let member = Member { endpoint: "127.0.0.1:1".into() };
-        let mut peer = Peers(Arc::new(links)).new_client(key(2), &member).await;
+        let mut peer = PeerFactory(Arc::new(links)).new_client(key(2), &member).await;
         let polled = Arc::new(AtomicBool::new(false));
         let set_polled = polled.clone();
         let requests = stream::once(async move {

@@ -125,7 +125,7 @@ impl RaftStore {
     /// caller gives no directory id, the one that the controller reports is used.
     pub async fn add_voter(&self, voter: Voter) -> Result<(), QuorumError> {
         self.check_leader()?;
-        let key = self.identify(&voter).await?;
+        let key = self.fetch_node_key(&voter).await?;
         let members = self.metrics().membership_config.clone();
         if let Some((other, _)) = members.nodes().find(|(it, _)| it.id == key.id && **it != key) {
             return Err(QuorumError::Invalid(format!(
@@ -137,9 +137,9 @@ impl RaftStore {
             return Err(QuorumError::Invalid(format!("controller {key} is already a voter")));
         }
         let node = Node { endpoint: voter.endpoint };
-        self.change(ChangeMembers::AddNodes([(key, node)].into()), true).await?;
+        self.change_membership(ChangeMembers::AddNodes([(key, node)].into()), true).await?;
         self.wait_for_log_of(key).await?;
-        self.change(ChangeMembers::AddVoterIds([key].into()), true).await
+        self.change_membership(ChangeMembers::AddVoterIds([key].into()), true).await
     }
 
     /// Waits until a member has replicated the log up to its current end. Promoting it earlier
@@ -167,7 +167,7 @@ impl RaftStore {
     }
 
     /// Changes the membership of the quorum, if enough voters are running to commit the change.
-    async fn change(
+    async fn change_membership(
         &self,
         change: ChangeMembers<NodeKey, Node>,
         retain: bool,
@@ -187,7 +187,7 @@ impl RaftStore {
             let changing =
                 tokio::spawn(async move { raft.change_membership(change, retain).await });
             let changed = async { changing.await.expect("a change does not panic") };
-            within(CHANGE_TIMEOUT, changed).await
+            await_membership_change(CHANGE_TIMEOUT, changed).await
         });
         let outcome = checked.await.map_err(|error| QuorumError::Unavailable(error.to_string()))?;
         if matches!(outcome, Err(QuorumError::Invalid(_))) {
@@ -221,7 +221,7 @@ impl RaftStore {
         } else {
             ChangeMembers::RemoveNodes([key].into())
         };
-        self.change(change, false).await
+        self.change_membership(change, false).await
     }
 
     /// Changes the endpoint at which a member is reached (KIP-853's UpdateVoter).
@@ -238,14 +238,14 @@ impl RaftStore {
             )));
         };
         let change = ChangeMembers::SetNodes([(*key, Node { endpoint: voter.endpoint })].into());
-        self.change(change, true).await
+        self.change_membership(change, true).await
     }
 
     /// Transfers leadership to `to`, or to the voter with the longest log, and returns when another
     /// controller leads.
     pub async fn transfer_leadership(&self, to: Option<ControllerId>) -> Result<(), QuorumError> {
         self.check_leader()?;
-        let successor = self.successor(to)?;
+        let successor = self.choose_successor(to)?;
         let stopped = |error: &dyn std::fmt::Display| QuorumError::Unavailable(error.to_string());
         self.raft.trigger().transfer_leader(successor).await.map_err(|error| stopped(&error))?;
         let me = self.links.identity.key;
@@ -264,7 +264,7 @@ impl RaftStore {
         }
     }
 
-    fn successor(&self, to: Option<ControllerId>) -> Result<NodeKey, QuorumError> {
+    fn choose_successor(&self, to: Option<ControllerId>) -> Result<NodeKey, QuorumError> {
         let (metrics, me) = (self.metrics(), self.links.identity.key);
         let lease = self.links.timing.lease;
         let fresh = |key: &NodeKey| {
@@ -298,7 +298,7 @@ impl RaftStore {
         }
     }
 
-    async fn identify(&self, voter: &Voter) -> Result<NodeKey, QuorumError> {
+    async fn fetch_node_key(&self, voter: &Voter) -> Result<NodeKey, QuorumError> {
         let deadline = tokio::time::Instant::now() + OPEN_TIMEOUT;
         let hello = loop {
             match self.links.hello(voter.id, &voter.endpoint).await {
@@ -328,7 +328,7 @@ impl RaftStore {
     }
 }
 
-async fn within<T>(
+async fn await_membership_change<T>(
     timeout: Duration,
     change: impl Future<Output = Result<T, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>>,
 ) -> Result<(), QuorumError> {

@@ -41,10 +41,10 @@ const LOCK: &str = "log.lock";
 /// closed explicitly instead of on drop, because openraft's tasks may briefly keep handles while a
 /// mode switch reopens the directory.
 #[derive(Clone)]
-pub(crate) struct Rocks(Arc<RwLock<Option<Locked>>>);
+pub(crate) struct Rocks(Arc<RwLock<Option<LockedDb>>>);
 
 /// The open database and its lock file. Fields drop in order, so the lock is released last.
-struct Locked {
+struct LockedDb {
     db: DB,
     checkpoint: Mutex<Checkpoint>,
     _lock: File,
@@ -69,17 +69,17 @@ impl Rocks {
             check_complete(&path, synced, &checkpoint)?;
         }
         let failed = |error| open_error(&path, error);
-        let db = DB::open_cf_with_opts(&options(), &path, families()).map_err(failed)?;
+        let db = DB::open_cf_with_opts(&options(), &path, column_families()).map_err(failed)?;
         // Record the current state as synced: on open, RocksDB writes everything that it recovers
         // to synced table files.
         let recovered = sync_point(&db).map_err(failed)?;
         let checkpoint = Mutex::new(Checkpoint::create(&checkpoint, directory_id, recovered)?);
-        Ok(Self(Arc::new(RwLock::new(Some(Locked { db, checkpoint, _lock: lock })))))
+        Ok(Self(Arc::new(RwLock::new(Some(LockedDb { db, checkpoint, _lock: lock })))))
     }
 
     fn sync_blocking(&self) -> io::Result<()> {
         let open = locks::strict::read(&self.0);
-        let Locked { db, checkpoint, .. } = open.as_ref().ok_or_else(closed)?;
+        let LockedDb { db, checkpoint, .. } = open.as_ref().ok_or_else(closed)?;
         // Read the write position to checkpoint before flushing the WAL, because the flush may not
         // cover later writes.
         let point = sync_point(db).map_err(|error| io_error(db, error))?;
@@ -94,13 +94,13 @@ impl Rocks {
         }
     }
 
-    fn with<T>(&self, run: impl FnOnce(&DB) -> Result<T, rocksdb::Error>) -> io::Result<T> {
+    fn with_db<T>(&self, run: impl FnOnce(&DB) -> Result<T, rocksdb::Error>) -> io::Result<T> {
         let open = locks::strict::read(&self.0);
         let db = &open.as_ref().ok_or_else(closed)?.db;
         run(db).map_err(|error| io_error(db, error))
     }
 
-    async fn on_thread<T: Send + 'static>(&self, work: fn(&Self) -> T) -> io::Result<T> {
+    async fn run_blocking<T: Send + 'static>(&self, work: fn(&Self) -> T) -> io::Result<T> {
         let this = self.clone();
         BlockingWork::OnThreads.run(move || Ok(work(&this))).await
     }
@@ -109,31 +109,31 @@ impl Rocks {
 #[async_trait]
 impl Storage for Rocks {
     fn get(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
-        self.with(|db| db.get_cf(family(db, META), name))
+        self.with_db(|db| db.get_cf(column_family(db, META), name))
     }
 
     fn put(&self, name: &str, value: Vec<u8>) -> io::Result<()> {
-        self.with(|db| db.put_cf(family(db, META), name, value))
+        self.with_db(|db| db.put_cf(column_family(db, META), name, value))
     }
 
     fn append(&self, entries: Vec<(u64, Vec<u8>)>) -> io::Result<()> {
-        self.with(|db| {
+        self.with_db(|db| {
             let mut batch = WriteBatch::default();
             for (index, entry) in entries {
-                batch.put_cf(family(db, LOG), index.to_be_bytes(), entry);
+                batch.put_cf(column_family(db, LOG), index.to_be_bytes(), entry);
             }
             db.write(batch)
         })
     }
 
     fn remove(&self, entries: Range<u64>, value: Option<(&str, Vec<u8>)>) -> io::Result<()> {
-        self.with(|db| {
+        self.with_db(|db| {
             let mut batch = WriteBatch::default();
             if let Some((name, value)) = value {
-                batch.put_cf(family(db, META), name, value);
+                batch.put_cf(column_family(db, META), name, value);
             }
             let (from, to) = (entries.start.to_be_bytes(), entries.end.to_be_bytes());
-            batch.delete_range_cf(family(db, LOG), from, to);
+            batch.delete_range_cf(column_family(db, LOG), from, to);
             db.write(batch)
         })
     }
@@ -143,10 +143,10 @@ impl Storage for Rocks {
         entries: Range<u64>,
         take: &mut dyn FnMut(u64, &[u8]) -> bool,
     ) -> io::Result<()> {
-        self.with(|db| {
+        self.with_db(|db| {
             let mut read = ReadOptions::default();
             read.set_iterate_upper_bound(entries.end.to_be_bytes());
-            let mut at = db.raw_iterator_cf_opt(family(db, LOG), read);
+            let mut at = db.raw_iterator_cf_opt(column_family(db, LOG), read);
             at.seek(entries.start.to_be_bytes());
             while let (Some(key), Some(value)) = (at.key(), at.value()) {
                 let index = key.try_into().map(u64::from_be_bytes).expect("keys have 8 bytes");
@@ -160,8 +160,8 @@ impl Storage for Rocks {
     }
 
     fn last(&self) -> io::Result<Option<Vec<u8>>> {
-        self.with(|db| {
-            let mut at = db.raw_iterator_cf(family(db, LOG));
+        self.with_db(|db| {
+            let mut at = db.raw_iterator_cf(column_family(db, LOG));
             at.seek_to_last();
             at.status()?;
             Ok(at.value().map(<[u8]>::to_vec))
@@ -169,11 +169,11 @@ impl Storage for Rocks {
     }
 
     async fn sync(&self) -> io::Result<()> {
-        self.on_thread(Self::sync_blocking).await?
+        self.run_blocking(Self::sync_blocking).await?
     }
 
     async fn close(&self) {
-        let closed = self.on_thread(Self::close_blocking);
+        let closed = self.run_blocking(Self::close_blocking);
         closed.await.expect("closing the database does not panic");
     }
 
@@ -195,14 +195,14 @@ fn check_complete(path: &Path, synced: SyncPoint, checkpoint: &Path) -> Result<(
     if !path.join("CURRENT").try_exists()? {
         return Err(lost("there is no database"));
     }
-    let db = DB::open_cf_with_opts_for_read_only(&options(), path, families(), false);
+    let db = DB::open_cf_with_opts_for_read_only(&options(), path, column_families(), false);
     let found = db.and_then(|db| sync_point(&db)).map_err(|error| match error.kind() {
         // Treat `InvalidArgument` as corruption: here it means that a column family is missing from
         // RocksDB's manifest.
         rocksdb::ErrorKind::InvalidArgument => corrupt(path.display(), error),
         _ => open_error(path, error),
     })?;
-    if !found.covers(synced) {
+    if !found.includes_writes_up_to(synced) {
         return Err(lost(&format!(
             "the log, at sequence number {}, lacks some of those writes",
             found.sequence
@@ -214,10 +214,10 @@ fn check_complete(path: &Path, synced: SyncPoint, checkpoint: &Path) -> Result<(
 fn sync_point(db: &DB) -> Result<SyncPoint, rocksdb::Error> {
     let sequence = db.latest_sequence_number();
     let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
-    for pair in db.iterator_cf(family(db, META), IteratorMode::Start) {
+    for pair in db.iterator_cf(column_family(db, META), IteratorMode::Start) {
         digest.update(&pair?.1);
     }
-    let mut last = db.raw_iterator_cf(family(db, LOG));
+    let mut last = db.raw_iterator_cf(column_family(db, LOG));
     last.seek_to_last();
     last.status()?;
     digest.update(last.key().unwrap_or_default());
@@ -236,11 +236,11 @@ fn io_error(db: &DB, error: rocksdb::Error) -> io::Error {
     }
 }
 
-fn families() -> [(&'static str, Options); 2] {
+fn column_families() -> [(&'static str, Options); 2] {
     [LOG, META].map(|name| (name, options()))
 }
 
-fn family<'a>(db: &'a DB, name: &str) -> &'a ColumnFamily {
+fn column_family<'a>(db: &'a DB, name: &str) -> &'a ColumnFamily {
     db.cf_handle(name).expect("both column families are created when the database is opened")
 }
 

@@ -34,7 +34,7 @@ impl Routes {
 
     /// Falls back to the member's address in the raft membership (`stored`) if the address in use
     /// is not among the `candidates`.
-    pub(crate) fn restrict(&self, key: NodeKey, candidates: &[String], stored: &str) {
+    pub(crate) fn reset_unless_candidate(&self, key: NodeKey, candidates: &[String], stored: &str) {
         if self.get(key).is_none_or(|it| !candidates.contains(&it)) {
             self.set(key, stored);
         }
@@ -44,7 +44,7 @@ impl Routes {
         self.lock().retain(|key, _| is_member(key));
     }
 
-    pub(crate) fn announced(&self, key: NodeKey) -> Option<String> {
+    pub(crate) fn announced_address(&self, key: NodeKey) -> Option<String> {
         self.lock().get(&key)?.announced.clone()
     }
 

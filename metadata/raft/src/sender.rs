@@ -11,19 +11,19 @@ use uuid::Uuid;
 pub(crate) const HEADER: &str = "janus-raft-group";
 
 #[derive(Clone)]
-pub(crate) struct Sender {
+pub(crate) struct RequestInterceptor {
     pub(crate) credentials: Credentials,
     group: Option<AsciiMetadataValue>,
 }
 
-impl Sender {
+impl RequestInterceptor {
     pub(crate) fn new(credentials: Credentials, group: Uuid) -> Self {
         let name = || group.to_string().parse().expect("an id is printable");
         Self { credentials, group: (!group.is_nil()).then(name) }
     }
 }
 
-impl Interceptor for Sender {
+impl Interceptor for RequestInterceptor {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         if let Some(group) = &self.group {
             request.metadata_mut().insert(HEADER, group.clone());

@@ -22,8 +22,8 @@ use crate::messages::{
     AppendReply, AppendRequest, HelloReply, SnapshotReply, SnapshotStart, TransferReply,
     TransferRequest, VoteReply, VoteRequest,
 };
-use crate::peer::Links;
-use crate::snapshot::{Incoming, SnapshotFile};
+use crate::peer::PeerConnections;
+use crate::snapshot::{IncomingSnapshot, SnapshotFile};
 use crate::types::{NodeKey, Raft, SnapshotMeta, TypeConfig, Vote};
 use crate::warning_limiter::WarningLimiter;
 use crate::wire::{Receiver, message};
@@ -36,7 +36,7 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The raft service of one controller.
 pub(crate) struct RaftService {
     pub raft: Raft,
-    pub links: Arc<Links>,
+    pub links: Arc<PeerConnections>,
     pub failover: Arc<Failover>,
     pub divergence: Arc<DivergenceCheck>,
     pub directory: std::path::PathBuf,
@@ -96,7 +96,8 @@ impl RaftService {
         let io =
             |error: std::io::Error| Status::internal(format!("cannot store a snapshot: {error}"));
         let (directory, blocking_work) = (self.directory.clone(), self.links.blocking_work);
-        let mut file = blocking_work.run(move || Incoming::create(&directory)).await.map_err(io)?;
+        let mut file =
+            blocking_work.run(move || IncomingSnapshot::create(&directory)).await.map_err(io)?;
         let mut left = start.length;
         while left > 0 {
             let next = tokio::time::timeout(CHUNK_TIMEOUT, frames.message()).await;
@@ -145,7 +146,7 @@ impl Service for RaftService {
         if let Ok(Some(endpoint)) = message(&frame) {
             self.links.routes.record_announcement(from, endpoint);
         }
-        let initialized = self.raft.is_initialized().await.map_err(stopped)?;
+        let initialized = self.raft.is_initialized().await.map_err(stopped_status)?;
         let membership = self.raft.metrics().borrow_watched().membership_config.clone();
         let members = membership.nodes().map(|(key, _)| *key).collect();
         self.reply(from, &HelloReply { pristine: !initialized, members })
@@ -176,7 +177,7 @@ impl Service for RaftService {
                 (identity.clone(), divergence.clone(), end_status.clone());
             async move {
                 let Some(frame) = frames.next().await else {
-                    guard.end();
+                    guard.mark_closed_by_peer();
                     return None;
                 };
                 let frame = frame.ok()?;
@@ -205,7 +206,7 @@ impl Service for RaftService {
         let appended = self
             .raft
             .stream_append(requests)
-            .map(|response| response.map(AppendReply::from).map_err(stopped));
+            .map(|response| response.map(AppendReply::from).map_err(stopped_status));
         let identity = self.links.identity.clone();
         let responses = heartbeat
             .chain(appended)
@@ -221,10 +222,11 @@ impl Service for RaftService {
         let from = self.check(&frame, authenticated.as_ref())?;
         self.check_candidate(from)?;
         let request: VoteRequest = message(&frame)?;
-        let own = self.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(stopped)?;
-        let request = request.received_by(Some(own));
+        let own =
+            self.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(stopped_status)?;
+        let request = request.into_openraft_request(Some(own));
         let (candidate, term) = (from.id, request.vote.leader_id.term);
-        let response = self.raft.vote(request).await.map_err(stopped)?;
+        let response = self.raft.vote(request).await.map_err(stopped_status)?;
         record(Event::Voted { candidate, term, pre_vote: false, granted: response.vote_granted });
         self.reply(from, &VoteReply::from(response))
     }
@@ -237,10 +239,10 @@ impl Service for RaftService {
         let request: VoteRequest = message(&frame)?;
         // Before voting, check whether the current leader's process has exited, and if so end its
         // lease. The candidate may have detected the exit before this voter did.
-        self.failover.release_dead_leader(Some(from)).await;
-        let request = request.received_by(None);
+        self.failover.revoke_dead_leader_lease(Some(from)).await;
+        let request = request.into_openraft_request(None);
         let (candidate, term) = (from.id, request.vote.leader_id.term);
-        let response = self.raft.pre_vote(request).await.map_err(stopped)?;
+        let response = self.raft.pre_vote(request).await.map_err(stopped_status)?;
         record(Event::Voted { candidate, term, pre_vote: true, granted: response.vote_granted });
         self.reply(from, &VoteReply::from(response))
     }
@@ -250,7 +252,8 @@ impl Service for RaftService {
         let frame = request.into_inner();
         let from = self.check(&frame, authenticated.as_ref())?;
         let request: TransferRequest = message(&frame)?;
-        let response = self.raft.handle_transfer_leader(request.into()).await.map_err(stopped)?;
+        let response =
+            self.raft.handle_transfer_leader(request.into()).await.map_err(stopped_status)?;
         self.reply(from, &TransferReply::from(response))
     }
 
@@ -270,7 +273,7 @@ impl Service for RaftService {
         let file = self.receive_file(&mut frames, from, &start).await?;
         let snapshot = Snapshot { meta, snapshot: file };
         let response = self.raft.install_full_snapshot(start.vote.into(), snapshot).await;
-        self.reply(from, &SnapshotReply::from(response.map_err(stopped)?))
+        self.reply(from, &SnapshotReply::from(response.map_err(stopped_status)?))
     }
 }
 
@@ -308,7 +311,7 @@ async fn handle_heartbeat(
     };
     let response = tokio::select! {
         biased;
-        response = raft.append_entries(request) => response.map_err(stopped)?,
+        response = raft.append_entries(request) => response.map_err(stopped_status)?,
         () = acknowledged => Ok(prev_log_id),
     };
     if let Err(AppendError::HigherVote(own)) = response {
@@ -336,7 +339,7 @@ async fn end_term_with_two_leaders(raft: &Raft, own: Vote, received: Vote) -> Re
         known.term
     );
     // Skip the pre-vote, which the voters would reject while they have a leader.
-    raft.trigger().elect(false).await.map_err(stopped)
+    raft.trigger().elect(false).await.map_err(stopped_status)
 }
 
 /// Checks that the sender of a message is the controller that its token authenticates.
@@ -356,6 +359,6 @@ fn check_sender(
 }
 
 /// The status for a request after raft has stopped, because of a shutdown or a disk failure.
-fn stopped(error: impl std::fmt::Display) -> Status {
+fn stopped_status(error: impl std::fmt::Display) -> Status {
     Status::unavailable(format!("raft is not running on this controller: {error}"))
 }

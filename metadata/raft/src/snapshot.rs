@@ -54,14 +54,14 @@ pub(crate) struct SnapshotFile {
     file: Option<Arc<File>>,
     pub length: u64,
     /// Set for a received snapshot that is not installed yet, to delete its file on drop.
-    _temporary: Option<Arc<Temporary>>,
+    _temporary: Option<Arc<TempFileGuard>>,
 }
 
 /// Deletes a file on drop, unless it has been renamed.
 #[derive(Debug)]
-struct Temporary(PathBuf);
+struct TempFileGuard(PathBuf);
 
-impl Drop for Temporary {
+impl Drop for TempFileGuard {
     fn drop(&mut self) {
         // Ignore a failure, because leftover temporary files are removed at the next start.
         drop(fs::remove_file(&self.0));
@@ -70,15 +70,15 @@ impl Drop for Temporary {
 
 /// The file of a snapshot that is being received. Each has a unique name, because the sender may
 /// time out and start again while the first snapshot is being installed.
-pub(crate) struct Incoming {
+pub(crate) struct IncomingSnapshot {
     file: File,
-    temporary: Temporary,
+    temporary: TempFileGuard,
 }
 
-impl Incoming {
+impl IncomingSnapshot {
     pub(crate) fn create(directory: &Path) -> io::Result<Self> {
         let path = directory.join(format!("{PREFIX}incoming-{}{TEMPORARY}", Uuid::new_v4()));
-        Ok(Self { file: File::create_new(&path)?, temporary: Temporary(path) })
+        Ok(Self { file: File::create_new(&path)?, temporary: TempFileGuard(path) })
     }
 
     pub(crate) fn write(mut self, bytes: &[u8]) -> io::Result<Self> {
@@ -157,7 +157,8 @@ pub(crate) fn write(directory: &Path, state: &State) -> io::Result<SnapshotFile>
 
 fn write_to(path: &Path, state: &State) -> io::Result<()> {
     let meta = state.meta().into();
-    let mut blocks = Blocks { out: BufWriter::new(File::create(path)?), checksums: Vec::new() };
+    let mut blocks =
+        BlockWriter { out: BufWriter::new(File::create(path)?), checksums: Vec::new() };
     blocks.out.write_all(MAGIC)?;
     blocks.out.write_all(&FORMAT.to_be_bytes())?;
     blocks.write(&encode(&Header { meta, epoch: state.epoch, offset: state.offset }))?;
@@ -252,7 +253,7 @@ fn load(path: &Path) -> io::Result<State> {
             None => header = Some(decode::<Header>(name, &bytes)?),
             Some(_) => {
                 let records = decode_records(&bytes)
-                    .map_err(|error| FormatError::of_records(name(), error))?;
+                    .map_err(|error| FormatError::from_decode_error(name(), error))?;
                 records.iter().for_each(|record| image.apply(record));
             }
         }
@@ -268,12 +269,12 @@ fn load(path: &Path) -> io::Result<State> {
     })
 }
 
-struct Blocks {
+struct BlockWriter {
     out: BufWriter<File>,
     checksums: Vec<u8>,
 }
 
-impl Blocks {
+impl BlockWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         let length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
         let checksum = crc(bytes).to_be_bytes();
@@ -365,9 +366,10 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         write(directory.path(), &state(3)).unwrap();
         let bytes = fs::read(&list(directory.path()).unwrap()[0].0).unwrap();
-        let first = Incoming::create(directory.path()).unwrap().write(&bytes).unwrap();
+        let first = IncomingSnapshot::create(directory.path()).unwrap().write(&bytes).unwrap();
         let first = first.finish().unwrap();
-        let second = Incoming::create(directory.path()).unwrap().write(&bytes[..9]).unwrap();
+        let second =
+            IncomingSnapshot::create(directory.path()).unwrap().write(&bytes[..9]).unwrap();
         assert_eq!(first.load().unwrap().image, state(3).image);
         first.finalize(directory.path(), 4).unwrap();
         drop(second);

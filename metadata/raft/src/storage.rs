@@ -92,7 +92,7 @@ mod tests {
         found
     }
 
-    async fn contract(open: impl AsyncFn() -> Arc<dyn Storage>) {
+    async fn check_storage_contract(open: impl AsyncFn() -> Arc<dyn Storage>) {
         let storage = open().await;
         assert_eq!((storage.get("vote").unwrap(), storage.last().unwrap()), (None, None));
         storage.append((1..300).map(|index| (index, vec![index as u8])).collect()).unwrap();
@@ -138,12 +138,12 @@ mod tests {
     #[tokio::test]
     async fn every_storage_satisfies_the_contract() {
         let directory = tempfile::tempdir().unwrap();
-        contract(async || {
+        check_storage_contract(async || {
             Arc::new(Rocks::open(&directory.path().join("metadata"), uuid::Uuid::nil()).unwrap())
                 as _
         })
         .await;
         let disk = MemoryDisk::new(|| Duration::ZERO);
-        contract(async || disk.open()).await;
+        check_storage_contract(async || disk.open()).await;
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::future::{BoxFuture, FutureExt};
-use grpc::auth::{Credentials, Guard, Role};
+use grpc::auth::{AuthGuard, Credentials, Role};
 use grpc::raft_server::RaftServer;
 use metadata::codec::encode_records;
 use metadata::identity::Conflict;
@@ -33,14 +33,14 @@ use crate::joint_consensus;
 use crate::leadership;
 use crate::log::{LogStore, READ_BYTES_MAX};
 use crate::machine::{SharedState, State, StateMachine};
-use crate::peer::{Links, Peers};
+use crate::peer::{PeerConnections, PeerFactory};
 use crate::rocks::Rocks;
-use crate::sender::Sender;
+use crate::sender::RequestInterceptor;
 use crate::service::RaftService;
 use crate::snapshot::{self, SnapshotFile};
 use crate::storage::{BlockingWork, Storage};
 use crate::thread::RaftThread;
-use crate::types::{Applied, Batch, Raft};
+use crate::types::{ApplyResult, Batch, Raft};
 use crate::wire::Identity;
 
 /// Limits how long an unresponsive disk can delay the controller's shutdown.
@@ -53,7 +53,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// controller. Close the store before the process exits, because RocksDB must not be running then.
 pub struct RaftStore {
     pub(crate) raft: Raft,
-    pub(crate) links: Arc<Links>,
+    pub(crate) links: Arc<PeerConnections>,
     /// Serializes voter changes, so that the voter set cannot change between validating a change
     /// and proposing it to raft.
     pub(crate) changing: Arc<Semaphore>,
@@ -92,24 +92,24 @@ impl RaftStore {
     ) -> BoxFuture<'static, Result<Self, OpenError>> {
         match storage.blocking_work() {
             BlockingWork::OnThreads => Self::join_on_raft_thread(storage, config).boxed(),
-            BlockingWork::InPlace => Self::join(storage, config).boxed(),
+            BlockingWork::InPlace => Self::join_quorum(storage, config).boxed(),
         }
     }
 
-    /// Runs [`RaftStore::join`] on a dedicated raft thread, where the tasks that it spawns also
+    /// Runs [`RaftStore::join_quorum`] on a dedicated raft thread, where the tasks that it spawns also
     /// run.
     async fn join_on_raft_thread(
         storage: Arc<dyn Storage>,
         config: RaftConfig,
     ) -> Result<Self, OpenError> {
         let thread = RaftThread::start()?;
-        let joined = thread.spawn(Self::join(storage, config)).await;
+        let joined = thread.spawn(Self::join_quorum(storage, config)).await;
         let store = joined.map_err(std::io::Error::other)??;
         Ok(Self { thread: Some(Arc::new(thread)), ..store })
     }
 
-    async fn join(storage: Arc<dyn Storage>, config: RaftConfig) -> Result<Self, OpenError> {
-        let openraft = config.openraft()?;
+    async fn join_quorum(storage: Arc<dyn Storage>, config: RaftConfig) -> Result<Self, OpenError> {
+        let openraft = config.to_openraft_config()?;
         let (key, timing, directory) = (config.key(), config.timing(), config.directory.clone());
         std::fs::create_dir_all(&directory)?;
         // Restrict access, because the log and the snapshots contain SCRAM credentials. A failure
@@ -126,14 +126,14 @@ impl RaftStore {
         let credentials =
             Credentials::new(config.secret.as_ref(), &config.cluster_id, role, config.node_id)
                 .with_tls(config.tls.clone());
-        let links = Arc::new(Links::new(
+        let links = Arc::new(PeerConnections::new(
             Identity { cluster_id: config.cluster_id.as_str().into(), key },
             timing,
             blocking_work,
-            Sender::new(credentials, config.group),
+            RequestInterceptor::new(credentials, config.group),
             config.peer_address_map.clone(),
         ));
-        let raft = Raft::new(key, Arc::new(openraft), Peers(links.clone()), log, machine)
+        let raft = Raft::new(key, Arc::new(openraft), PeerFactory(links.clone()), log, machine)
             .await
             .map_err(|error| OpenError::Io(std::io::Error::other(error)))?;
         // Send a no-op request to wait until openraft's metrics show the state on disk. openraft
@@ -184,7 +184,7 @@ impl RaftStore {
     /// other. It checks each caller's authentication token.
     pub fn raft_service(
         &self,
-    ) -> InterceptedService<RaftServer<impl grpc::raft_server::Raft + use<>>, Guard> {
+    ) -> InterceptedService<RaftServer<impl grpc::raft_server::Raft + use<>>, AuthGuard> {
         let groups = Groups::default();
         self.register_in(&groups);
         groups.service(self.config.secret.clone(), &self.config.cluster_id)
@@ -257,13 +257,13 @@ impl RaftStore {
             if let Err(error) = raft.shutdown().await {
                 tracing::warn!("raft did not stop cleanly: {error}");
             }
-            if let Err(error) = database.flushed().await {
+            if let Err(error) = database.wait_until_flushed().await {
                 tracing::warn!("cannot sync the raft log while closing it: {error}");
             }
             // Some of openraft's tasks outlive its shutdown. Stop them first, or they would log
             // errors about the closed log.
             if let Some(thread) = thread {
-                thread.end().await;
+                thread.shut_down().await;
             }
             database.storage.close().await;
         });
@@ -286,7 +286,7 @@ impl RaftStore {
     }
 
     /// Returns when this controller no longer leads in `epoch`.
-    async fn deposed(&self, epoch: ControllerEpoch) {
+    async fn wait_until_deposed(&self, epoch: ControllerEpoch) {
         let mut leadership = self.leadership.clone();
         let us = Leadership { epoch, leader: Some(self.config.node_id) };
         // An error means that raft has stopped, so this controller no longer leads either.
@@ -311,14 +311,14 @@ async fn open_verified(
     let newest = snapshot::newest(directory)?;
     let covered = newest.as_ref().and_then(|(_, state)| state.applied);
     log.check().await.map_err(unreadable)?;
-    let purged = log.purged().map_err(unreadable)?;
+    let purged = log.last_purged_id().map_err(unreadable)?;
     if purged > covered {
         return Err(OpenError::Corrupt(format!(
             "the raft log of {} begins after a snapshot that is missing or corrupt",
             directory.display()
         )));
     }
-    if let Some(missing) = log.find_loss(covered, snapshot_index).map_err(unreadable)? {
+    if let Some(missing) = log.find_first_lost_entry(covered, snapshot_index).map_err(unreadable)? {
         return Err(corrupt(directory.display(), format!("raft entry {missing} is missing")));
     }
     Ok((database, newest))
@@ -345,7 +345,7 @@ impl MetadataStore for RaftStore {
     }
 
     fn recent(&self) -> Vec<(Offset, ClusterImage)> {
-        self.state.recent()
+        self.state.recent_images()
     }
 
     async fn commit(
@@ -374,15 +374,15 @@ impl MetadataStore for RaftStore {
         let timeout = self.links.timing.commit_timeout();
         let outcome = tokio::select! {
             outcome = outcome => outcome.map_err(|_| unknown(&"raft stopped"))?,
-            () = self.deposed(epoch) => return Err(unknown(&"leadership was lost")),
+            () = self.wait_until_deposed(epoch) => return Err(unknown(&"leadership was lost")),
             () = tokio::time::sleep(timeout) => {
                 return Err(unknown(&format!("no majority responded within {timeout:?}")));
             }
         };
         match outcome {
             Ok(written) => match written.data {
-                Applied::Done => Ok(written.log_id.index),
-                Applied::Fenced(current) => Err(CommitError::Fenced { ours: epoch, current }),
+                ApplyResult::Done => Ok(written.log_id.index),
+                ApplyResult::Fenced(current) => Err(CommitError::Fenced { ours: epoch, current }),
             },
             Err(error @ ClientWriteError::LogEntryDiscarded(_)) => Err(unknown(&error)),
             Err(error) => Err(self.rejection_error(epoch, error).await),

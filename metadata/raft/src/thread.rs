@@ -36,7 +36,7 @@ impl RaftThread {
 
     /// Stops all tasks of this thread, and returns once none is running. A concurrent caller waits
     /// too.
-    pub(crate) async fn end(self: Arc<Self>) {
+    pub(crate) async fn shut_down(self: Arc<Self>) {
         let ended = tokio::task::spawn_blocking(move || {
             let mut running = self.runtime();
             if let Some(runtime) = running.take() {

@@ -26,7 +26,7 @@ openraft::declare_raft_types!(
     /// epoch.
     pub(crate) TypeConfig:
         D = Batch,
-        R = Applied,
+        R = ApplyResult,
         NodeId = NodeKey,
         Node = Member,
         LeaderId = leader_id_std::LeaderId<u64, NodeKey>,
@@ -86,13 +86,13 @@ impl fmt::Display for Batch {
 
 /// The result of applying a raft log entry to the state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Applied {
+pub(crate) enum ApplyResult {
     Done,
     /// The batch is from a stale epoch, and changed nothing. Carries the newest epoch.
     Fenced(ControllerEpoch),
 }
 
-impl fmt::Display for Applied {
+impl fmt::Display for ApplyResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(self, f)
     }
@@ -110,7 +110,7 @@ pub(crate) enum FormatError {
 impl FormatError {
     /// Converts an error from decoding metadata records. `what` names the data in the error
     /// message.
-    pub(crate) fn of_records(what: String, error: DecodeError) -> Self {
+    pub(crate) fn from_decode_error(what: String, error: DecodeError) -> Self {
         match error {
             DecodeError::NewerFormat { found } => {
                 Self::Newer { what, found: found.into(), known: codec::FORMAT_VERSION.into() }
@@ -166,9 +166,9 @@ mod blob {
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<Bytes, D::Error> {
-        struct Blob;
+        struct BytesVisitor;
 
-        impl Visitor<'_> for Blob {
+        impl Visitor<'_> for BytesVisitor {
             type Value = Bytes;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -184,6 +184,6 @@ mod blob {
             }
         }
 
-        deserializer.deserialize_byte_buf(Blob)
+        deserializer.deserialize_byte_buf(BytesVisitor)
     }
 }

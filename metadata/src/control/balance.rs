@@ -1,6 +1,6 @@
 //! Automatic leader rebalancing: moves leadership back to the preferred replicas.
 
-use super::election::{Rules, change};
+use super::election::{ElectionRules, change_partition};
 use super::state::State;
 use crate::Record;
 
@@ -26,7 +26,7 @@ pub(super) fn balance_leaders(
         let settled = misplaced()
             .filter(|it| it.adding_replicas.is_empty() && it.removing_replicas.is_empty());
         let elected = settled.filter_map(|it| {
-            let after = change(it, Rules::new(state).preferred(), |_| {})?;
+            let after = change_partition(it, ElectionRules::new(state).preferred(), |_| {})?;
             (after.leader == Some(*broker)).then_some(Record::from(after))
         });
         records.extend(elected.take(limit - records.len()));

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::election::{Rules, change};
+use super::election::{ElectionRules, change_partition};
 use super::placement::CORDONED_LOG_DIRS;
 use super::state::State;
 use super::{Outcome, RegisterBroker};
@@ -61,11 +61,15 @@ pub(super) fn register(state: State<'_>, request: &RegisterBroker) -> Outcome {
                     && it.log_dirs.iter().all(|directory| request.log_dirs.contains(directory))
             });
             let mut records = match clean {
-                true => remove_from_isrs(state, request.id, Rules::new(state).leaving(request.id)),
+                true => remove_from_isrs(
+                    state,
+                    request.id,
+                    ElectionRules::new(state).with_leaving_broker(request.id),
+                ),
                 false => remove_from_isrs(
                     state,
                     request.id,
-                    Rules::new(state).stopped_uncleanly(request.id),
+                    ElectionRules::new(state).with_unclean_shutdown(request.id),
                 ),
             };
             records.push(Record::Broker(registration));
@@ -131,7 +135,8 @@ pub(super) fn unregister(state: State<'_>, id: BrokerId) -> Outcome {
     if !state.image.brokers.contains_key(&id) {
         return Err(ControlError::BrokerIdNotRegistered(id));
     }
-    let mut records = remove_from_isrs(state, id, Rules::new(state).stopped_uncleanly(id));
+    let mut records =
+        remove_from_isrs(state, id, ElectionRules::new(state).with_unclean_shutdown(id));
     records.push(Record::LastBrokerEpoch(last_broker_epoch(state.image)));
     records.push(Record::BrokerRemoved(id));
     // Remove `cordoned.log.dirs`, so that a later broker with this id starts uncordoned.
@@ -146,26 +151,27 @@ pub(super) fn unregister(state: State<'_>, id: BrokerId) -> Outcome {
 
 /// Fences a broker: removes it from every ISR and elects new leaders for its partitions.
 pub(super) fn fence(state: State<'_>, id: BrokerId, epoch: i64) -> Outcome {
-    let broker = registered(state, id, epoch)?;
+    let broker = registered_broker(state, id, epoch)?;
     if broker.fenced {
         return Ok(Vec::new());
     }
-    let mut records = remove_from_isrs(state, id, Rules::new(state).leaving(id));
+    let mut records =
+        remove_from_isrs(state, id, ElectionRules::new(state).with_leaving_broker(id));
     records.push(Record::Broker(Broker { fenced: true, ..Broker::clone(broker) }));
     Ok(records)
 }
 
 /// Unfences a broker, and elects leaders for its leaderless partitions.
 pub(super) fn unfence(state: State<'_>, id: BrokerId, epoch: i64) -> Outcome {
-    let broker = registered(state, id, epoch)?;
+    let broker = registered_broker(state, id, epoch)?;
     if !broker.fenced && !broker.in_controlled_shutdown {
         return Ok(Vec::new());
     }
     let unfenced = Broker { fenced: false, in_controlled_shutdown: false, ..Broker::clone(broker) };
     let mut records = vec![Record::Broker(unfenced)];
-    let rules = Rules::new(state).joining(id);
+    let rules = ElectionRules::new(state).with_joining_broker(id);
     let waiting = state.image.partitions_on(id).filter(|it| it.leader.is_none());
-    records.extend(waiting.filter_map(|it| change(it, rules, |_| {})).map(Record::from));
+    records.extend(waiting.filter_map(|it| change_partition(it, rules, |_| {})).map(Record::from));
     Ok(records)
 }
 
@@ -173,7 +179,7 @@ pub(super) fn unfence(state: State<'_>, id: BrokerId, epoch: i64) -> Outcome {
 /// it from every ISR that has another active member. The broker keeps leading partitions that have
 /// no other candidate. A repeated request moves any of those that have gained a candidate.
 pub(super) fn begin_controlled_shutdown(state: State<'_>, id: BrokerId, epoch: i64) -> Outcome {
-    let broker = registered(state, id, epoch)?;
+    let broker = registered_broker(state, id, epoch)?;
     if broker.fenced {
         return Ok(Vec::new());
     }
@@ -186,13 +192,15 @@ pub(super) fn begin_controlled_shutdown(state: State<'_>, id: BrokerId, epoch: i
         it.isr.contains(&id)
             && it.isr.iter().any(|other| *other != id && state.image.is_active(*other))
     };
-    let rules = Rules::new(state).leaving(id);
+    let rules = ElectionRules::new(state).with_leaving_broker(id);
     records.extend(
         state
             .image
             .partitions_on(id)
             .filter(others)
-            .filter_map(|it| change(it, rules, |after| after.isr.retain(|member| *member != id)))
+            .filter_map(|it| {
+                change_partition(it, rules, |after| after.isr.retain(|member| *member != id))
+            })
             .map(Record::from),
     );
     Ok(records)
@@ -200,17 +208,23 @@ pub(super) fn begin_controlled_shutdown(state: State<'_>, id: BrokerId, epoch: i
 
 /// Removes a broker from the ISR of its partitions, and elects new leaders. The cost is
 /// proportional to the number of partitions on that broker.
-fn remove_from_isrs(state: State<'_>, id: BrokerId, rules: Rules<'_>) -> Vec<Record> {
+fn remove_from_isrs(state: State<'_>, id: BrokerId, rules: ElectionRules<'_>) -> Vec<Record> {
     state
         .image
         .partitions_on(id)
         .filter(|it| it.isr.contains(&id) || it.elr.contains(&id))
-        .filter_map(|it| change(it, rules, |after| after.isr.retain(|member| *member != id)))
+        .filter_map(|it| {
+            change_partition(it, rules, |after| after.isr.retain(|member| *member != id))
+        })
         .map(Record::from)
         .collect()
 }
 
-fn registered(state: State<'_>, id: BrokerId, epoch: i64) -> Result<&Arc<Broker>, ControlError> {
+fn registered_broker(
+    state: State<'_>,
+    id: BrokerId,
+    epoch: i64,
+) -> Result<&Arc<Broker>, ControlError> {
     let broker = state.image.brokers.get(&id).ok_or(ControlError::BrokerIdNotRegistered(id))?;
     state.check_broker_epoch(id, epoch)?;
     Ok(broker)

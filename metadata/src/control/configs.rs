@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use config::{DynamicSettings, Settings, Type};
 
-use super::election::{Rules, change};
+use super::election::{ElectionRules, change_partition};
 use super::state::{MIN_INSYNC_REPLICAS, State, UNCLEAN_LEADER_ELECTION};
 use super::{AlterConfigs, ConfigOperation, Outcome, topic};
 use crate::{ClusterImage, Config, ConfigResource, ControlError, Partition, Record};
@@ -41,7 +41,9 @@ pub(super) fn alter(state: State<'_>, request: &AlterConfigs) -> Outcome {
     if changed(MIN_INSYNC_REPLICAS) {
         let eligible = partitions_of(state, &request.resource)
             .filter(|it| !it.elr.is_empty() || !it.states.last_known_elr.is_empty());
-        records.extend(eligible.filter_map(|it| change(it, Rules::new(next), |_| {})));
+        records.extend(
+            eligible.filter_map(|it| change_partition(it, ElectionRules::new(next), |_| {})),
+        );
     }
     let settled: BTreeSet<_> = records.iter().map(|it| it.id.clone()).collect();
     let mut records: Vec<Record> = records.into_iter().map(Record::from).collect();
@@ -49,7 +51,8 @@ pub(super) fn alter(state: State<'_>, request: &AlterConfigs) -> Outcome {
     if changed(UNCLEAN_LEADER_ELECTION) {
         let leaderless = partitions_of(state, &request.resource)
             .filter(|it| it.leader.is_none() && !settled.contains(&it.id));
-        let led = leaderless.filter_map(|it| change(it, Rules::new(next), |_| {}));
+        let led =
+            leaderless.filter_map(|it| change_partition(it, ElectionRules::new(next), |_| {}));
         records.extend(led.map(Record::from));
     }
     Ok(records)
@@ -60,7 +63,8 @@ pub(super) fn check_topic(
     state: State<'_>,
     values: &BTreeMap<String, String>,
 ) -> Result<(), ControlError> {
-    config::validate_topic_configs(&brokers(state), values).map_err(ControlError::InvalidConfig)?;
+    config::validate_topic_configs(&broker_settings(state), values)
+        .map_err(ControlError::InvalidConfig)?;
     check_size(values)
 }
 
@@ -107,7 +111,7 @@ fn apply(
             }
             ConfigOperation::Delete => drop(after.remove(key)),
             ConfigOperation::Append(value) | ConfigOperation::Subtract(value) => {
-                let (kind, default) = list(&request.resource, key);
+                let (kind, default) = type_and_default(&request.resource, key);
                 if kind != Some(Type::List) {
                     let word = match operation {
                         ConfigOperation::Append(_) => "APPEND",
@@ -138,7 +142,7 @@ fn split(value: &str) -> impl Iterator<Item = &str> {
     value.split(',').map(str::trim).filter(|it| !it.is_empty())
 }
 
-fn list(resource: &ConfigResource, key: &str) -> (Option<Type>, &'static str) {
+fn type_and_default(resource: &ConfigResource, key: &str) -> (Option<Type>, &'static str) {
     let found = match resource {
         ConfigResource::Topic(_) => config::topic_key(key),
         ConfigResource::Broker(_) | ConfigResource::BrokerDefault => config::known_key(key),
@@ -151,7 +155,7 @@ fn list(resource: &ConfigResource, key: &str) -> (Option<Type>, &'static str) {
 fn check_resource(state: State<'_>, resource: &ConfigResource) -> Result<(), ControlError> {
     let unnamed = |what: &str| Err(ControlError::InvalidRequest(format!("{what} has no name")));
     match resource {
-        ConfigResource::Topic(name) => topic::exists(state, name),
+        ConfigResource::Topic(name) => topic::check_exists(state, name),
         ConfigResource::Broker(id) if !state.image.brokers.contains_key(id) => {
             Err(ControlError::BrokerIdNotRegistered(*id))
         }
@@ -177,7 +181,7 @@ fn check_values(
     };
     let checked = match resource {
         ConfigResource::Topic(_) => each(&config::validate_topic_config)
-            .and_then(|()| config::validate_topic_together(&brokers(state), after)),
+            .and_then(|()| config::validate_topic_constraints(&broker_settings(state), after)),
         ConfigResource::Broker(_) => {
             each(&|key, value| config::validate_broker_config(key, value, true))
         }
@@ -238,7 +242,7 @@ fn json_len(text: &str) -> usize {
 
 /// The broker configuration that the controller knows: built-in defaults and cluster-wide dynamic
 /// defaults.
-fn brokers(state: State<'_>) -> DynamicSettings {
+fn broker_settings(state: State<'_>) -> DynamicSettings {
     let default = state.image.configs.get(&ConfigResource::BrokerDefault);
     let default = default.map(|it| (**it).clone()).unwrap_or_default();
     Settings::default().with_dynamic(&default, &BTreeMap::new())

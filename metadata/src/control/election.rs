@@ -30,7 +30,7 @@ use crate::{BrokerId, BrokerIds, Partition, ReplicaState, unclean_recovery};
 /// The parameters of one partition's leader election and ISR update: the election type, and any
 /// brokers whose state differs from the metadata image.
 #[derive(Clone, Copy)]
-pub(super) struct Rules<'a> {
+pub(super) struct ElectionRules<'a> {
     state: State<'a>,
     /// A broker that this election treats as fenced, whatever its state in the metadata image.
     leaving: Option<BrokerId>,
@@ -52,7 +52,7 @@ enum Election {
     Unclean,
 }
 
-impl<'a> Rules<'a> {
+impl<'a> ElectionRules<'a> {
     pub(super) fn new(state: State<'a>) -> Self {
         Self {
             state,
@@ -63,15 +63,15 @@ impl<'a> Rules<'a> {
         }
     }
 
-    pub(super) fn leaving(self, id: BrokerId) -> Self {
+    pub(super) fn with_leaving_broker(self, id: BrokerId) -> Self {
         Self { leaving: Some(id), ..self }
     }
 
-    pub(super) fn joining(self, id: BrokerId) -> Self {
+    pub(super) fn with_joining_broker(self, id: BrokerId) -> Self {
         Self { joining: Some(id), ..self }
     }
 
-    pub(super) fn stopped_uncleanly(self, id: BrokerId) -> Self {
+    pub(super) fn with_unclean_shutdown(self, id: BrokerId) -> Self {
         Self { leaving: Some(id), stopped_uncleanly: Some(id), ..self }
     }
 
@@ -118,9 +118,9 @@ impl<'a> Rules<'a> {
 
 /// Applies the requested change `edit`, such as a new ISR or new replicas, and then updates the
 /// ELR, the leader and the epochs. Returns `None` if nothing changes.
-pub(super) fn change(
+pub(super) fn change_partition(
     before: &Partition,
-    rules: Rules<'_>,
+    rules: ElectionRules<'_>,
     edit: impl FnOnce(&mut Partition),
 ) -> Option<Partition> {
     let mut after = before.clone();
@@ -174,7 +174,7 @@ pub(super) fn change(
 }
 
 /// Removes the read-only replicas from an ISR that has a member which can accept writes.
-fn remove_read_only_members(after: &mut Partition, rules: Rules<'_>) {
+fn remove_read_only_members(after: &mut Partition, rules: ElectionRules<'_>) {
     if !after.states.read_only.is_empty() && after.isr.iter().any(|it| rules.may_lead(after, *it)) {
         let read_only = &after.states.read_only;
         after.isr.retain(|it| !read_only.contains(it));
@@ -182,7 +182,7 @@ fn remove_read_only_members(after: &mut Partition, rules: Rules<'_>) {
 }
 
 /// Computes the ELR, and ensures that the ISR and the ELR are never both empty.
-fn update_elr(before: &Partition, after: &mut Partition, rules: Rules<'_>, min_isr: usize) {
+fn update_elr(before: &Partition, after: &mut Partition, rules: ElectionRules<'_>, min_isr: usize) {
     let former_members = || {
         let union = before.isr.iter().chain(&before.elr).copied();
         union.filter(|it| after.replicas.contains(it) && !after.isr.contains(it))
@@ -208,7 +208,7 @@ fn update_elr(before: &Partition, after: &mut Partition, rules: Rules<'_>, min_i
 }
 
 /// Sets the leader. Returns whether it was elected uncleanly.
-fn elect(after: &mut Partition, rules: Rules<'_>, unverified: Option<BrokerId>) -> bool {
+fn elect(after: &mut Partition, rules: ElectionRules<'_>, unverified: Option<BrokerId>) -> bool {
     let is_clean = |it: BrokerId| {
         after.isr.contains(&it)
             || (after.isr.is_empty() && after.elr.contains(&it) && unverified.is_none())

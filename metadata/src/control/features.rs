@@ -25,7 +25,7 @@ pub struct UpdateFeatures {
     /// The level that each server supports; `None` for a quorum member that did not respond. Filled
     /// in by the active controller, never by the sender.
     #[serde(skip)]
-    pub reports: BTreeMap<Server, Option<Report>>,
+    pub reports: BTreeMap<Server, Option<SupportedLevelReport>>,
 }
 
 impl UpdateFeatures {
@@ -52,7 +52,7 @@ pub enum Server {
 
 impl Server {
     /// The server and incarnation that a command registers.
-    pub fn registering(command: &Command) -> Option<(Self, Uuid)> {
+    pub fn registered_by(command: &Command) -> Option<(Self, Uuid)> {
         match command {
             Command::RegisterBroker(it) => Some((Self::Broker(it.id), it.incarnation)),
             Command::RegisterController(it) => Some((Self::Controller(it.id), it.incarnation)),
@@ -86,7 +86,7 @@ impl fmt::Display for Server {
 
 /// A running server's report of the highest `janus.version` feature level that it supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Report {
+pub struct SupportedLevelReport {
     /// The server's incarnation id when it reported `max_level`. After a restart it may run another
     /// build, so the report applies only to this incarnation.
     pub incarnation: Option<Uuid>,
@@ -130,18 +130,18 @@ pub(super) fn update(image: &ClusterImage, request: &UpdateFeatures) -> Outcome 
 }
 
 fn unready_servers(image: &ClusterImage, request: &UpdateFeatures, target: Level) -> Vec<String> {
-    let mut reports: BTreeMap<Server, Option<Report>> =
+    let mut reports: BTreeMap<Server, Option<SupportedLevelReport>> =
         Server::registered(image).map(|server| (server, None)).collect();
     reports.extend(&request.reports);
     if mutants::active(Mutant::FinalizeWithoutFencedBroker) {
         reports.retain(|server, _| !matches!(server, Server::Broker(id) if !image.is_active(*id)));
     }
-    let obstacle = |(server, report): (Server, Option<Report>)| match report {
+    let obstacle = |(server, report): (Server, Option<SupportedLevelReport>)| match report {
         None => Some(format!("{server} is unreachable (start it, or remove it from the cluster)")),
-        Some(Report { max_level, .. }) if max_level < target => {
+        Some(SupportedLevelReport { max_level, .. }) if max_level < target => {
             Some(format!("{server} only supports levels up to {max_level} (upgrade it)"))
         }
-        Some(Report { incarnation, .. })
+        Some(SupportedLevelReport { incarnation, .. })
             if incarnation != server.incarnation(image)
                 && !mutants::active(Mutant::TrustEarlierIncarnation) =>
         {
@@ -168,9 +168,13 @@ fn misconfigured_topics(image: &ClusterImage) -> impl Iterator<Item = String> {
 
 /// Rejects a command above the finalized level, and the registration of a server that does not
 /// support that level. `sender` is the highest `janus.version` that the sender supports.
-pub fn admit(image: &ClusterImage, command: &Command, sender: Level) -> Result<(), ControlError> {
+pub fn check_command_level(
+    image: &ClusterImage,
+    command: &Command,
+    sender: Level,
+) -> Result<(), ControlError> {
     let finalized = image.level();
-    if let Some((server, _)) = Server::registering(command).filter(|_| sender < finalized) {
+    if let Some((server, _)) = Server::registered_by(command).filter(|_| sender < finalized) {
         return Err(ControlError::UnsupportedVersion(format!(
             "the cluster is finalized at {JANUS_VERSION} {finalized}, but {server} only supports \
              levels up to {sender}; upgrade this server"
@@ -178,17 +182,17 @@ pub fn admit(image: &ClusterImage, command: &Command, sender: Level) -> Result<(
     }
     match command {
         // Allow these commands at any feature level, because only the active controller has to
-        // decode them. The function `confine` separately checks the level of the records that they
+        // decode them. The function `check_outcome_level` separately checks the level of the records that they
         // produce.
         Command::UpdateFeatures(_) | Command::Recover(_) | Command::ElectReplica { .. } => Ok(()),
-        _ => require(finalized, command.level()),
+        _ => require_level(finalized, command.level()),
     }
 }
 
 /// Rejects a command's outcome if one of its records needs a `janus.version` above the finalized
 /// one, because some server may be unable to read it. Also replaces an error that is too new for
 /// the command's sender to decode.
-pub fn confine(image: &ClusterImage, outcome: Outcome, sender: Level) -> Outcome {
+pub fn check_outcome_level(image: &ClusterImage, outcome: Outcome, sender: Level) -> Outcome {
     let mut records = outcome.map_err(|error| match error.level() > sender {
         true => ControlError::InvalidRequest(error.to_string()),
         false => error,
@@ -198,7 +202,7 @@ pub fn confine(image: &ClusterImage, outcome: Outcome, sender: Level) -> Outcome
         if let Record::FeatureLevels(levels) = record {
             finalized = levels.level(JANUS_VERSION);
         }
-        require(finalized, record.level())?;
+        require_level(finalized, record.level())?;
     }
     if mutants::active(Mutant::WriteAboveLevel)
         && finalized == INITIAL
@@ -209,7 +213,7 @@ pub fn confine(image: &ClusterImage, outcome: Outcome, sender: Level) -> Outcome
     Ok(records)
 }
 
-fn require(finalized: Level, required: Level) -> Result<(), ControlError> {
+fn require_level(finalized: Level, required: Level) -> Result<(), ControlError> {
     if required <= finalized {
         return Ok(());
     }

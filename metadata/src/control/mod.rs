@@ -32,12 +32,14 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 pub use self::access::AlterClientQuota;
-pub use self::features::{Report, Server, UpdateFeatures, admit, confine};
+pub use self::features::{
+    Server, SupportedLevelReport, UpdateFeatures, check_command_level, check_outcome_level,
+};
 pub use self::precondition::check_disruption;
 pub use self::state::Defaults;
 use self::state::State;
 pub use self::topic::check_name as check_topic_name;
-use crate::deletion_proof::{self, Assignments};
+use crate::deletion_proof::{self, AssignmentChange};
 use crate::features::DATA_SAFETY;
 use crate::{
     BrokerId, ClusterImage, ConfigResource, Controller, ControllerId, Listener, ModeRecord, Record,
@@ -244,8 +246,8 @@ pub fn decide(defaults: &Defaults, image: &ClusterImage, command: &Command) -> O
         // fencing happens to complete a reassignment, no `DeletionProof` (permission to delete the
         // log) is written for the removed replica, so its log may stay on disk.
         let assignments = match command {
-            Command::FenceBroker { .. } => Assignments::Unchanged,
-            _ => Assignments::MayHaveChanged,
+            Command::FenceBroker { .. } => AssignmentChange::Unchanged,
+            _ => AssignmentChange::MayHaveChanged,
         };
         deletion_proof::append(image, &mut records, assignments);
     }
@@ -325,7 +327,7 @@ pub enum ControlError {
     #[error("{0}")]
     PolicyViolation(String),
     /// The sender's registration is not the current one: it must register again.
-    #[error("broker {id} is registered with {}, not with epoch {got}", epoch(*.current))]
+    #[error("broker {id} is registered with {}, not with epoch {got}", describe_epoch(*.current))]
     StaleBrokerEpoch { id: BrokerId, got: i64, current: Option<i64> },
     #[error("broker {0} is not registered")]
     BrokerIdNotRegistered(BrokerId),
@@ -362,6 +364,6 @@ fn quoted(name: Option<&str>) -> String {
     name.map(|name| format!(" '{name}'")).unwrap_or_default()
 }
 
-fn epoch(current: Option<i64>) -> String {
+fn describe_epoch(current: Option<i64>) -> String {
     current.map_or("no epoch".into(), |epoch| format!("epoch {epoch}"))
 }

@@ -12,7 +12,7 @@ pub(super) fn change(state: State<'_>, requested: &ModeRecord) -> Outcome {
     let reject = |reason: &str| Err(ControlError::InvalidRequest(reason.into()));
     let current = state.image.mode.as_deref();
     if requested.generation != current.map_or(FIRST_GENERATION, |mode| mode.generation)
-        || current.is_some_and(|mode| !mode.serves.is(&requested.serves))
+        || current.is_some_and(|mode| !mode.serves.is_same_as(&requested.serves))
     {
         return reject("the mode has changed in the meantime; check `janus mode status`");
     }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::election::{Rules, change};
+use super::election::{ElectionRules, change_partition};
 use super::state::State;
 use super::{AlterPartition, Election, Outcome, SetReplicaState};
 use crate::{BrokerId, ControlError, Partition, Record, ReplicaState, TopicPartition, Uuid};
@@ -20,7 +20,7 @@ pub(super) fn alter(state: State<'_>, request: &AlterPartition) -> Outcome {
     check_epochs(partition, request)?;
     check_isr(partition, request)?;
     for (member, epoch) in &request.isr {
-        // A read-only replica may stay in the ISR, but may not join it. `election::change` removes
+        // A read-only replica may stay in the ISR, but may not join it. `election::change_partition` removes
         // it from the ISR as soon as a writable member can take over.
         let may_be_in_sync = match partition.replica_state(*member) {
             ReplicaState::Online => true,
@@ -35,10 +35,10 @@ pub(super) fn alter(state: State<'_>, request: &AlterPartition) -> Outcome {
     let rules = match resigns {
         // The leader is removing itself from the ISR, so its log may be corrupt. Treat that as an
         // unclean shutdown, so that it is not elected again until it has caught up.
-        true => Rules::new(state).stopped_uncleanly(request.broker),
-        false => Rules::new(state),
+        true => ElectionRules::new(state).with_unclean_shutdown(request.broker),
+        false => ElectionRules::new(state),
     };
-    let after = change(partition, rules, |after| {
+    let after = change_partition(partition, rules, |after| {
         after.isr = request.isr.iter().map(|(member, _)| *member).collect();
         after.recovering = request.recovering;
         // A leader in controlled shutdown stays in the ISR only while no active member can take
@@ -133,14 +133,16 @@ pub(super) fn set_replica_state(state: State<'_>, request: &SetReplicaState) -> 
     let after = match request.state {
         // Treat an offline replica like an unclean shutdown, because its log may come back
         // truncated or restored from a backup.
-        ReplicaState::Offline => {
-            change(partition, Rules::new(state).stopped_uncleanly(broker), |after| {
+        ReplicaState::Offline => change_partition(
+            partition,
+            ElectionRules::new(state).with_unclean_shutdown(broker),
+            |after| {
                 after.states = states;
                 after.isr.retain(|it| *it != broker);
-            })
-        }
+            },
+        ),
         ReplicaState::Online | ReplicaState::ReadOnly => {
-            change(partition, Rules::new(state), |after| after.states = states)
+            change_partition(partition, ElectionRules::new(state), |after| after.states = states)
         }
     };
     Ok(after.into_iter().map(Record::from).collect())
@@ -154,12 +156,12 @@ pub(super) fn elect_leader(state: State<'_>, id: &TopicPartition, election: Elec
     let partition = find(state, id)?;
     let (rules, is_needed, otherwise) = match election {
         Election::Preferred => (
-            Rules::new(state).preferred(),
+            ElectionRules::new(state).preferred(),
             partition.leader != partition.replicas.first().copied(),
             ControlError::PreferredLeaderNotAvailable,
         ),
         Election::Unclean => (
-            Rules::new(state).unclean(),
+            ElectionRules::new(state).unclean(),
             partition.leader.is_none(),
             ControlError::EligibleLeadersNotAvailable,
         ),
@@ -167,7 +169,7 @@ pub(super) fn elect_leader(state: State<'_>, id: &TopicPartition, election: Elec
     if !is_needed {
         return Err(ControlError::ElectionNotNeeded);
     }
-    match change(partition, rules, |_| {}).filter(|after| after.leader.is_some()) {
+    match change_partition(partition, rules, |_| {}).filter(|after| after.leader.is_some()) {
         Some(after) => Ok(vec![Record::from(after)]),
         None => Err(otherwise),
     }

@@ -1,7 +1,7 @@
 //! Places the replicas of new partitions, by passing the brokers' racks and availability to the
 //! `planner` crate.
 
-use planner::{Availability, Brokers, Shortage};
+use planner::{Availability, Brokers, PlacementError};
 use uuid::Uuid;
 
 use crate::{BrokerId, ClusterImage, ConfigResource, ControlError};
@@ -22,15 +22,15 @@ pub(super) fn place(
     placed.map_err(|shortage| {
         let cordoned = image.brokers.keys().filter(|id| is_cordoned(image, **id)).count();
         let why = match shortage {
-            Shortage::TooFewBrokers { usable } if cordoned > 0 => format!(
+            PlacementError::TooFewBrokers { usable } if cordoned > 0 => format!(
                 "The target replication factor of {replication_factor} cannot be reached because \
                  only {usable} broker(s) are available and {cordoned} are cordoned."
             ),
-            Shortage::TooFewBrokers { usable } => format!(
+            PlacementError::TooFewBrokers { usable } => format!(
                 "The target replication factor of {replication_factor} cannot be reached because \
                  only {usable} broker(s) are registered."
             ),
-            Shortage::AllFenced => {
+            PlacementError::AllFenced => {
                 "All brokers are currently fenced or in controlled shutdown.".to_owned()
             }
         };

@@ -1,11 +1,11 @@
 //! Moving replicas of a partition to other brokers (KIP-455).
 //!
 //! During a reassignment the replica list has the target replicas, followed by the removing
-//! replicas. Once the adding replicas are in sync, `election::change` drops the removing ones.
+//! replicas. Once the adding replicas are in sync, `election::change_partition` drops the removing ones.
 
 use std::sync::Arc;
 
-use super::election::{Rules, change};
+use super::election::{ElectionRules, change_partition};
 use super::state::State;
 use super::{Outcome, placement, replica_states, topic};
 use crate::{BrokerId, BrokerIds, ControlError, Partition, Record, TopicPartition, Uuid};
@@ -17,7 +17,7 @@ pub(super) fn reassign(
     id: &TopicPartition,
     replicas: Option<&[BrokerId]>,
 ) -> Outcome {
-    topic::exists(state, &id.topic)?;
+    topic::check_exists(state, &id.topic)?;
     let unknown = || ControlError::UnknownTopicOrPartition(Some(id.to_string()));
     let partition = state.image.partitions.get(id).ok_or_else(unknown)?;
     let after = match replicas {
@@ -73,12 +73,12 @@ fn begin(
     let adding = without(target, &original);
     let removing = without(&original, target);
     let replicas = [target, &removing].concat();
-    topic::check_replaced(state, &partition.id, [&replicas, &adding, &removing])?;
+    topic::check_size_after_reassignment(state, &partition.id, [&replicas, &adding, &removing])?;
     // Replicas that an earlier reassignment was adding, and that are not in the new target, are
     // removed immediately.
     let dropped = without(&partition.replicas, &replicas);
     let isr = isr_without(partition, &dropped)?;
-    Ok(change(partition, Rules::new(state), |after| {
+    Ok(change_partition(partition, ElectionRules::new(state), |after| {
         after.replicas = replicas.into();
         after.isr = isr;
         after.adding_replicas = adding;
@@ -92,7 +92,7 @@ fn cancel(state: State<'_>, partition: &Arc<Partition>) -> Result<Option<Partiti
         return Err(ControlError::NoReassignmentInProgress(partition.id.to_string()));
     }
     let isr = isr_without(partition, adding)?;
-    Ok(change(partition, Rules::new(state), |after| {
+    Ok(change_partition(partition, ElectionRules::new(state), |after| {
         after.replicas = without(&partition.replicas, adding);
         after.isr = isr;
         after.adding_replicas.clear();

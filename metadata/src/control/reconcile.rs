@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Outcome;
-use super::election::{Rules, change};
+use super::election::{ElectionRules, change_partition};
 use super::state::{MIN_INSYNC_REPLICAS, State};
 use crate::{Cluster, Config, ConfigResource, ControlError, Record, Topic, TopicPartition};
 
@@ -35,7 +35,7 @@ pub(super) fn form_cluster(state: State<'_>, cluster_id: &str) -> Outcome {
 /// configurations whose topic does not exist, updates the partition count of topics with new
 /// partitions, and elects leaders for leaderless partitions where possible.
 pub(super) fn reconcile(state: State<'_>) -> Vec<Record> {
-    let mut records: Vec<Record> = orphans(state).map(Record::TopicRemoved).collect();
+    let mut records: Vec<Record> = orphaned_topics(state).map(Record::TopicRemoved).collect();
     for resource in state.image.configs.keys() {
         if let ConfigResource::Topic(name) = resource
             && !state.image.topics.contains_key(name)
@@ -48,7 +48,7 @@ pub(super) fn reconcile(state: State<'_>) -> Vec<Record> {
     for topic in state.image.topics.values() {
         let next = state.image.partition(&topic.name, topic.partitions);
         if next.is_some() {
-            let partitions = count(state, topic);
+            let partitions = contiguous_partition_count(state, topic);
             records.push(Record::Topic(Topic { partitions, ..Topic::clone(topic) }));
         }
     }
@@ -58,22 +58,23 @@ pub(super) fn reconcile(state: State<'_>) -> Vec<Record> {
         let adopted = state.image.partitions.values();
         let adopted = adopted.filter(|it| state.image.topics.contains_key(&it.id.topic));
         let stopped = adopted.filter(|it| it.leader.is_some() || it.isr.len() > 1);
-        let stopped =
-            stopped.filter_map(|it| change(it, Rules::new(state), |after| after.isr.clear()));
+        let stopped = stopped.filter_map(|it| {
+            change_partition(it, ElectionRules::new(state), |after| after.isr.clear())
+        });
         records.extend(stopped.map(Record::from));
         return records;
     }
     let leaderless = state.image.leaderless.iter().filter_map(|id| state.image.partitions.get(id));
     let led = leaderless
         .filter(|it| state.image.topics.contains_key(&it.id.topic))
-        .filter_map(|it| change(it, Rules::new(state), |_| {}));
+        .filter_map(|it| change_partition(it, ElectionRules::new(state), |_| {}));
     records.extend(led.map(Record::from));
     records
 }
 
 /// The names of topics that have partitions but no topic record. It visits one partition per topic,
 /// not all partitions.
-fn orphans<'a>(state: State<'a>) -> impl Iterator<Item = Arc<str>> + use<'a> {
+fn orphaned_topics<'a>(state: State<'a>) -> impl Iterator<Item = Arc<str>> + use<'a> {
     let mut next = TopicPartition { topic: "".into(), partition: 0 };
     std::iter::from_fn(move || {
         loop {
@@ -86,7 +87,7 @@ fn orphans<'a>(state: State<'a>) -> impl Iterator<Item = Arc<str>> + use<'a> {
     })
 }
 
-fn count(state: State<'_>, topic: &Topic) -> i32 {
+fn contiguous_partition_count(state: State<'_>, topic: &Topic) -> i32 {
     let mut count = topic.partitions;
     while state.image.partition(&topic.name, count).is_some() {
         count += 1;

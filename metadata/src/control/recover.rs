@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::state::State;
 use super::{Outcome, replica_states, topic};
-use crate::log_report::{self, LogReports, LogState, OpenLog, Retention, Verdict};
+use crate::log_report::{self, ElectionDecision, LogReports, LogState, OpenLogState, Retention};
 use crate::recovery::{RestoreTopic, Step};
 use crate::{BrokerId, Config, ConfigResource, ControlError, Record, unclean_recovery};
 
@@ -17,7 +17,7 @@ pub(super) fn decide(state: State<'_>, step: &Step) -> Outcome {
                 let mut after = if partition.awaits_log_ends() {
                     let verdict =
                         log_report::elect(image, *topic_id, partition, reports, *accept_data_loss);
-                    let Verdict::Change(after) = verdict else { return None };
+                    let ElectionDecision::Change(after) = verdict else { return None };
                     after
                 } else {
                     unclean_recovery::elect(image, *topic_id, partition, reports)?
@@ -39,7 +39,7 @@ pub(super) fn decide(state: State<'_>, step: &Step) -> Outcome {
                 let (got, current) = (*partition_epoch, before.partition_epoch);
                 return Err(ControlError::InvalidUpdateVersion { got, current });
             }
-            Ok(vec![Record::from(before.without_isr().after_epoch(before.leader_epoch))])
+            Ok(vec![Record::from(before.without_isr().with_epoch_above(before.leader_epoch))])
         }
         Step::Restore(request) => restore(state, request),
     }
@@ -50,7 +50,7 @@ pub(super) fn decide(state: State<'_>, step: &Step) -> Outcome {
 fn extend_retention(state: State<'_>, reports: &LogReports) -> impl Iterator<Item = Record> {
     let mut topics: BTreeMap<ConfigResource, Retention> = BTreeMap::new();
     for ((topic_id, index), log) in reports.values().flat_map(|it| &it.logs) {
-        if let LogState::Open(OpenLog { retention: Some(retention), .. }) = log.state
+        if let LogState::Open(OpenLogState { retention: Some(retention), .. }) = log.state
             && let Some(name) = state.image.topic_names.get(topic_id)
             && state.image.partition(name, *index).is_some_and(|it| it.awaits_log_ends())
         {
@@ -78,7 +78,7 @@ fn restore(state: State<'_>, request: &RestoreTopic) -> Outcome {
     if id.is_nil() {
         return Err(ControlError::InvalidRequest("the topic id is reserved".into()));
     }
-    if let Some(other) = topic::colliding(state, name).filter(|other| other != name) {
+    if let Some(other) = topic::find_colliding_topic(state, name).filter(|other| other != name) {
         let reason = format!("Topic '{name}' collides with existing topic: {other}");
         return Err(ControlError::InvalidTopic(reason));
     }

@@ -26,7 +26,7 @@ pub struct Defaults {
     pub healing: crate::healing::Options,
     pub delete_topic_enable: bool,
     /// The settings that this controller reports, for comparison with those of other servers.
-    pub reported: Arc<[config::compared::Reported]>,
+    pub reported: Arc<[config::compared::ReportedSetting]>,
 }
 
 impl Defaults {
@@ -41,7 +41,7 @@ impl Defaults {
             elr_enabled: true,
             healing: crate::healing::Options::new(settings),
             delete_topic_enable: settings.get(setting!("delete.topic.enable")),
-            reported: config::compared::of_controller(settings).into(),
+            reported: config::compared::controller_values(settings).into(),
             unclean_recovery_timeout: Duration::from_millis(
                 settings.get(setting!("janus.unclean.recovery.timeout.ms")).unsigned_abs().into(),
             ),

@@ -24,11 +24,11 @@ pub(super) fn create(state: State<'_>, request: &CreateTopic) -> Outcome {
     check_name(&request.name)?;
     if let Some(before) = state.image.topics.get(&request.name) {
         if before.id == request.id && !request.validate_only {
-            return Ok(existing(state, before));
+            return Ok(existing_topic_records(state, before));
         }
         return Err(ControlError::TopicAlreadyExists(request.name.clone()));
     }
-    if let Some(other) = colliding(state, &request.name) {
+    if let Some(other) = find_colliding_topic(state, &request.name) {
         let reason = format!("Topic '{}' collides with existing topic: {other}", request.name);
         return Err(ControlError::InvalidTopic(reason));
     }
@@ -206,7 +206,7 @@ fn new_partition(
     }
 }
 
-fn existing(state: State<'_>, topic: &Topic) -> Vec<Record> {
+fn existing_topic_records(state: State<'_>, topic: &Topic) -> Vec<Record> {
     let partitions = state.image.partitions_of(&topic.name);
     let partitions = partitions.map(|it| Record::Partition(it.clone()));
     partitions.chain([Record::Topic(topic.clone())]).collect()
@@ -287,7 +287,7 @@ pub fn check_name(name: &str) -> Result<(), ControlError> {
 
 /// Finds an existing topic whose name collides with `name`. Metric names replace dots with
 /// underscores, so `a.b` and `a_b` collide.
-pub(super) fn colliding(state: State<'_>, name: &str) -> Option<Arc<str>> {
+pub(super) fn find_colliding_topic(state: State<'_>, name: &str) -> Option<Arc<str>> {
     if !name.contains(['.', '_']) {
         return None;
     }
@@ -342,7 +342,7 @@ fn json_len<'a>(assignments: impl Iterator<Item = Assignment<'a>>) -> (usize, us
 
 /// Checks that a topic's assignments stay within the size limit if partition `id` gets the
 /// assignment `new`. A reassignment in progress takes more space than its final assignment.
-pub(super) fn check_replaced(
+pub(super) fn check_size_after_reassignment(
     state: State<'_>,
     id: &TopicPartition,
     new: Assignment<'_>,
@@ -366,8 +366,7 @@ fn too_large(name: &str, partitions: usize, bytes: usize) -> ControlError {
     ))
 }
 
-/// Fails if the topic does not exist.
-pub(super) fn exists(state: State<'_>, name: &Arc<str>) -> Result<(), ControlError> {
+pub(super) fn check_exists(state: State<'_>, name: &Arc<str>) -> Result<(), ControlError> {
     match state.image.topics.contains_key(name) {
         true => Ok(()),
         false => Err(ControlError::UnknownTopicOrPartition(Some(name.to_string()))),

@@ -24,7 +24,7 @@ pub struct Conflict {
 }
 
 impl ConflictKind {
-    pub fn because(self, detail: impl Into<String>) -> Conflict {
+    pub fn with_detail(self, detail: impl Into<String>) -> Conflict {
         Conflict { kind: self, detail: detail.into() }
     }
 

@@ -1,4 +1,4 @@
-//! The encoding of metadata summaries (`Mark`) and broker checkpoints: version (1 byte), length
+//! The encoding of metadata summaries (`SeenMetadata`) and broker checkpoints: version (1 byte), length
 //! (8), checksum (8), then postcard.
 
 use serde::Serialize;

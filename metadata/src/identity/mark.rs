@@ -1,4 +1,4 @@
-//! Defines [`Mark`], a size-limited summary of the newest metadata that a server has seen.
+//! Defines [`SeenMetadata`], a size-limited summary of the newest metadata that a server has seen.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -7,7 +7,7 @@ use crate::{BrokerId, ClusterImage, Position};
 
 /// The maximum number of brokers, of directories and of topics sampled from an image.
 const SAMPLE_MAX: usize = 64;
-/// The maximum number of topic ids that a [`Mark`] samples from a broker's partition logs. It
+/// The maximum number of topic ids that a [`SeenMetadata`] samples from a broker's partition logs. It
 /// exceeds `SAMPLE_MAX` because some logs may belong to deleted topics.
 const LOGS_MAX: usize = 1024;
 
@@ -17,7 +17,7 @@ const LOGS_MAX: usize = 1024;
 ///
 /// It is persisted and sent between servers in the encoding of [`super::frame`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Mark {
+pub struct SeenMetadata {
     pub position: Position,
     /// The shortened hash of the image that the server saw; see [`digest`].
     pub digest: u64,
@@ -45,7 +45,7 @@ pub(super) struct SeenBroker {
     pub(super) incarnation: Uuid,
 }
 
-impl Mark {
+impl SeenMetadata {
     /// Summarizes an image. The cost does not depend on the number of partitions.
     pub fn of(position: Position, image: &ClusterImage) -> Self {
         let term = image.lineage.as_ref().and_then(|lineage| {
@@ -70,7 +70,7 @@ impl Mark {
 
     /// Builds the summary for a broker that has logs but no metadata checkpoint, from its directory
     /// ids and the topic ids of its logs.
-    pub fn of_logs(directories: Vec<Uuid>, topics: impl IntoIterator<Item = Uuid>) -> Self {
+    pub fn from_logs(directories: Vec<Uuid>, topics: impl IntoIterator<Item = Uuid>) -> Self {
         Self { directories, topics: topics.into_iter().take(LOGS_MAX).collect(), ..Self::default() }
     }
 

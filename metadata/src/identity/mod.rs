@@ -1,6 +1,6 @@
 //! Detects a metadata store that was wiped, replaced or rolled back since a server last saw it.
 //!
-//! A server summarizes its newest metadata in a [`Mark`], and [`check`] compares that with a store.
+//! A server summarizes its newest metadata in a [`SeenMetadata`], and [`check`] compares that with a store.
 //! The result is exact if the store records its controller terms in a [`Lineage`]. At
 //! `janus.version` 1 it does not, so the check relies on offsets and on counters that never
 //! decrease. See `docs/internals/store-identity.md`.
@@ -16,7 +16,7 @@ use std::cmp::Ordering;
 use mutants::Mutant;
 
 pub use self::conflict::{Conflict, ConflictKind};
-pub use self::mark::{Mark, digest};
+pub use self::mark::{SeenMetadata, digest};
 use self::mark::{SeenTerm, highest_broker_epoch, next_producer_id};
 use crate::{ClusterImage, Lineage, Offset, Position, TermStart};
 
@@ -28,7 +28,7 @@ pub struct StoreState<'a> {
     pub image: &'a ClusterImage,
     /// The store's state when the active controller was elected. `None` on all other servers.
     pub start: Option<TermStart>,
-    /// The hash ([`digest`]) of this store's metadata at the offset in the [`Mark`] being checked.
+    /// The hash ([`digest`]) of this store's metadata at the offset in the [`SeenMetadata`] being checked.
     /// `None` if the hash is unknown, or if that offset is from another controller term.
     pub digest_at_mark: Option<u64>,
 }
@@ -45,7 +45,7 @@ impl<'a> StoreState<'a> {
 pub fn is_same_store(one: &ClusterImage, other: &ClusterImage) -> bool {
     match (&one.lineage, &other.lineage) {
         (Some(one), Some(other)) => one.bootstrap_id == other.bootstrap_id,
-        _ => Mark::of(Position::default(), one).shares_ids_with(other),
+        _ => SeenMetadata::of(Position::default(), one).shares_ids_with(other),
     }
 }
 
@@ -54,18 +54,18 @@ pub fn is_same_store(one: &ClusterImage, other: &ClusterImage) -> bool {
 ///
 /// [`ConflictKind::Older`] may also mean that `store` is the stale view of a deposed controller.
 /// Load the store again to rule that out.
-pub fn check(mark: &Mark, store: StoreState<'_>) -> Result<(), Conflict> {
+pub fn check(mark: &SeenMetadata, store: StoreState<'_>) -> Result<(), Conflict> {
     if mutants::active(Mutant::TrustAnyStore) {
         return Ok(());
     }
     let image = store.image;
     if image.cluster_id.is_none() {
-        return Err(ConflictKind::Empty.because("it has no cluster id"));
+        return Err(ConflictKind::Empty.with_detail("it has no cluster id"));
     }
     let generation = store.position.epoch.generation;
     let lineage = mark.term.zip(image.lineage.as_deref());
     if let Some((term, lineage)) = lineage.filter(|(a, b)| a.bootstrap_id == b.bootstrap_id) {
-        if mark.position.epoch.generation < lineage.latest_recovery(generation) {
+        if mark.position.epoch.generation < lineage.latest_recovery_generation(generation) {
             return Ok(());
         }
         check_position(mark, store)?;
@@ -77,18 +77,18 @@ pub fn check(mark: &Mark, store: StoreState<'_>) -> Result<(), Conflict> {
         return Ok(());
     }
     if !shares_ids || lineage.is_some() {
-        return check_unrelated(mark, image);
+        return check_unrelated_store(mark, image);
     }
     if mark.position == Position::default() {
         return Ok(());
     }
     check_position(mark, store)?;
     if mark.term.is_some() {
-        return Err(ConflictKind::Older.because("it has no bootstrap id"));
+        return Err(ConflictKind::Older.with_detail("it has no bootstrap id"));
     }
     match store.digest_at_mark {
         Some(digest) if digest == mark.digest => {}
-        Some(digest) => check_reached(mark, mark.position.offset, digest)?,
+        Some(digest) => check_offset_and_digest(mark, mark.position.offset, digest)?,
         None => check_term_end(mark, store.start.filter(|it| it.epoch > mark.position.epoch))?,
     }
     check_counters(mark, image)
@@ -97,7 +97,7 @@ pub fn check(mark: &Mark, store: StoreState<'_>) -> Result<(), Conflict> {
 /// Whether the metadata store was lost and rebuilt by a recovery after a server saw the state in
 /// `mark`. A recovery is recognized by the jump that it makes in the store's generation number or
 /// in the broker epochs.
-fn was_recovered_since(mark: &Mark, store: StoreState<'_>) -> bool {
+fn was_recovered_since(mark: &SeenMetadata, store: StoreState<'_>) -> bool {
     let skipped =
         store.image.last_broker_epoch.as_deref().is_some_and(|it| *it > mark.broker_epoch);
     match store.position.epoch.generation.saturating_sub(mark.position.epoch.generation) {
@@ -109,7 +109,7 @@ fn was_recovered_since(mark: &Mark, store: StoreState<'_>) -> bool {
     }
 }
 
-fn check_unrelated(mark: &Mark, image: &ClusterImage) -> Result<(), Conflict> {
+fn check_unrelated_store(mark: &SeenMetadata, image: &ClusterImage) -> Result<(), Conflict> {
     // The store has nothing in common with the metadata that the server saw. Accept it anyway if
     // the server saw no topics, because the server then has no data to lose. It may have joined an
     // empty store by mistake earlier.
@@ -118,9 +118,9 @@ fn check_unrelated(mark: &Mark, image: &ClusterImage) -> Result<(), Conflict> {
         return Ok(());
     }
     if image.topics.is_empty() {
-        return Err(ConflictKind::Empty.because("it was bootstrapped again and has no topics"));
+        return Err(ConflictKind::Empty.with_detail("it was bootstrapped again and has no topics"));
     }
-    Err(ConflictKind::Foreign.because(match mark.term.zip(image.lineage.as_deref()) {
+    Err(ConflictKind::Foreign.with_detail(match mark.term.zip(image.lineage.as_deref()) {
         Some((seen, found)) => {
             format!("its bootstrap id is {}, expected {}", found.bootstrap_id, seen.bootstrap_id)
         }
@@ -128,20 +128,20 @@ fn check_unrelated(mark: &Mark, image: &ClusterImage) -> Result<(), Conflict> {
     }))
 }
 
-fn check_position(mark: &Mark, store: StoreState<'_>) -> Result<(), Conflict> {
+fn check_position(mark: &SeenMetadata, store: StoreState<'_>) -> Result<(), Conflict> {
     let (seen, found) = (mark.position.epoch, store.position.epoch);
     if found < seen {
         let detail = format!("its controller epoch is {found}, expected at least {seen}");
-        return Err(ConflictKind::Older.because(detail));
+        return Err(ConflictKind::Older.with_detail(detail));
     }
     if found.generation > seen.generation {
         return Ok(());
     }
-    check_reached(mark, store.position.offset, digest(store.image))
+    check_offset_and_digest(mark, store.position.offset, digest(store.image))
 }
 
 fn check_lineage(
-    mark: &Mark,
+    mark: &SeenMetadata,
     term: SeenTerm,
     lineage: &Lineage,
     store: StoreState<'_>,
@@ -152,7 +152,7 @@ fn check_lineage(
     let mut terms = lineage.terms.iter().skip(usize::try_from(index).unwrap_or(usize::MAX));
     if terms.next().is_none_or(|it| it.nonce != term.nonce) {
         let detail = format!("its history lacks controller epoch {}", mark.position.epoch);
-        return Err(ConflictKind::Forked.because(detail));
+        return Err(ConflictKind::Forked.with_detail(detail));
     }
     let uncommitted = store.start.filter(|start| !lineage.ends_with(start));
     check_term_end(mark, terms.next().copied().or(uncommitted))
@@ -160,33 +160,39 @@ fn check_lineage(
 
 /// Checks that no metadata was lost at a controller failover. `mark` summarizes what a server saw
 /// in one controller term. The following term (`next`) must have started with all of that metadata.
-fn check_term_end(mark: &Mark, next: Option<TermStart>) -> Result<(), Conflict> {
+fn check_term_end(mark: &SeenMetadata, next: Option<TermStart>) -> Result<(), Conflict> {
     match next.filter(|it| it.epoch.generation == mark.position.epoch.generation) {
-        Some(next) => check_reached(mark, next.offset, next.fingerprint),
+        Some(next) => check_offset_and_digest(mark, next.offset, next.fingerprint),
         // There is nothing to check: either no term followed, or it began after a mode switch or
         // recovery, across which offsets are not comparable.
         None => Ok(()),
     }
 }
 
-fn check_reached(mark: &Mark, offset: Offset, digest: u64) -> Result<(), Conflict> {
+fn check_offset_and_digest(
+    mark: &SeenMetadata,
+    offset: Offset,
+    digest: u64,
+) -> Result<(), Conflict> {
     let seen = mark.position.offset;
     match offset.cmp(&seen) {
         Ordering::Less => {
-            Err(ConflictKind::Older.because(format!("it went back from offset {seen} to {offset}")))
+            Err(ConflictKind::Older
+                .with_detail(format!("it went back from offset {seen} to {offset}")))
         }
-        Ordering::Equal if digest != mark.digest => Err(ConflictKind::Edited
-            .because(format!("its contents at offset {offset} differ from what was committed"))),
+        Ordering::Equal if digest != mark.digest => Err(ConflictKind::Edited.with_detail(format!(
+            "its contents at offset {offset} differ from what was committed"
+        ))),
         _ => Ok(()),
     }
 }
 
-fn check_counters(mark: &Mark, image: &ClusterImage) -> Result<(), Conflict> {
+fn check_counters(mark: &SeenMetadata, image: &ClusterImage) -> Result<(), Conflict> {
     if next_producer_id(image) < mark.next_producer_id {
-        return Err(ConflictKind::Older.because("it would assign producer ids again"));
+        return Err(ConflictKind::Older.with_detail("it would assign producer ids again"));
     }
     if highest_broker_epoch(image) < mark.broker_epoch {
-        return Err(ConflictKind::Older.because("it would assign broker epochs again"));
+        return Err(ConflictKind::Older.with_detail("it would assign broker epochs again"));
     }
     let lost = mark.brokers.iter().find(|seen| match image.brokers.get(&seen.id) {
         Some(found) if found.epoch == seen.epoch => found.incarnation != seen.incarnation,
@@ -195,6 +201,6 @@ fn check_counters(mark: &Mark, image: &ClusterImage) -> Result<(), Conflict> {
     });
     lost.map_or(Ok(()), |it| {
         let detail = format!("it lacks the registration of broker {}, epoch {}", it.id, it.epoch);
-        Err(ConflictKind::Forked.because(detail))
+        Err(ConflictKind::Forked.with_detail(detail))
     })
 }

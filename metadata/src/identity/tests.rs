@@ -7,7 +7,7 @@ use crate::contract::broker;
 use crate::{Broker, Cluster, ProducerIds, Record, Topic, Uuid};
 
 #[derive(Clone, Default)]
-struct History {
+struct TestStore {
     has_lineage: bool,
     ids: u128,
     position: Position,
@@ -15,7 +15,7 @@ struct History {
     start: Option<TermStart>,
 }
 
-impl History {
+impl TestStore {
     fn bootstrap(has_lineage: bool, seed: u128) -> Self {
         let mut store = Self { has_lineage, ids: seed << 64, ..Self::default() };
         store.position.epoch.generation = 1;
@@ -23,7 +23,7 @@ impl History {
         store
     }
 
-    fn in_use(has_lineage: bool, seed: u128) -> Self {
+    fn with_broker_and_topic(has_lineage: bool, seed: u128) -> Self {
         let mut store = Self::bootstrap(has_lineage, seed);
         store.register(1).create_topic();
         store
@@ -50,12 +50,15 @@ impl History {
         let start = TermStart { epoch, nonce: self.id(), offset, fingerprint: digest(&self.image) };
         self.start = Some(start);
         if self.has_lineage {
-            self.commit(Record::Lineage(Lineage::extended(self.image.lineage.as_deref(), start)));
+            self.commit(Record::Lineage(Lineage::with_new_term(
+                self.image.lineage.as_deref(),
+                start,
+            )));
         }
         self
     }
 
-    fn move_to(&mut self, generation: u32) -> &mut Self {
+    fn switch_to_generation(&mut self, generation: u32) -> &mut Self {
         self.position = Position::default();
         self.position.epoch.generation = generation;
         self.elect()
@@ -71,24 +74,24 @@ impl History {
         self.commit(Record::Topic(Topic { name: id.to_string().into(), id, partitions: 0 }))
     }
 
-    fn mark(&self) -> Mark {
-        Mark::of(self.position, &self.image)
+    fn mark(&self) -> SeenMetadata {
+        SeenMetadata::of(self.position, &self.image)
     }
 
-    fn conflict(&self, mark: &Mark) -> Option<ConflictKind> {
+    fn conflict(&self, mark: &SeenMetadata) -> Option<ConflictKind> {
         let store = StoreState { start: self.start, ..StoreState::new(self.position, &self.image) };
         check(mark, store).err().map(|it| it.kind)
     }
 }
 
 #[test]
-fn a_store_continues_all_of_its_own_history() {
-    let mut store = History::in_use(false, 1);
+fn a_store_is_consistent_with_all_its_earlier_states() {
+    let mut store = TestStore::with_broker_and_topic(false, 1);
     let mut marks = Vec::new();
     for step in 1..200 {
         store.has_lineage = step > 30;
         match step % 8 {
-            0 => store.move_to(store.position.epoch.generation + 1),
+            0 => store.switch_to_generation(store.position.epoch.generation + 1),
             1 => store.register(step + 1),
             2 | 5 => store.create_topic(),
             _ => store.elect(),
@@ -102,15 +105,18 @@ fn a_store_continues_all_of_its_own_history() {
 #[test]
 fn empty_and_foreign_stores_are_rejected_at_any_position() {
     for (ours, theirs) in [(false, false), (false, true), (true, false), (true, true)] {
-        let store = History::in_use(ours, 1);
-        let logs = Mark::of_logs(Vec::new(), store.image.topic_names.keys().copied());
+        let store = TestStore::with_broker_and_topic(ours, 1);
+        let logs = SeenMetadata::from_logs(Vec::new(), store.image.topic_names.keys().copied());
         for mark in [store.mark(), logs] {
             assert_eq!(store.conflict(&mark), None);
-            assert_eq!(History::default().conflict(&mark), Some(Empty));
-            assert_eq!(History::bootstrap(theirs, 2).elect().conflict(&mark), Some(Empty));
-            assert_eq!(History::in_use(theirs, 2).move_to(9).conflict(&mark), Some(Foreign));
+            assert_eq!(TestStore::default().conflict(&mark), Some(Empty));
+            assert_eq!(TestStore::bootstrap(theirs, 2).elect().conflict(&mark), Some(Empty));
+            assert_eq!(
+                TestStore::with_broker_and_topic(theirs, 2).switch_to_generation(9).conflict(&mark),
+                Some(Foreign)
+            );
         }
-        let misled = History::bootstrap(theirs, 2).register(1).mark();
+        let misled = TestStore::bootstrap(theirs, 2).register(1).mark();
         assert_eq!(store.conflict(&misled), None, "a server without topics has nothing to lose");
     }
 }
@@ -118,9 +124,9 @@ fn empty_and_foreign_stores_are_rejected_at_any_position() {
 #[test]
 fn a_broker_from_an_unused_store_is_still_accepted_once_it_has_registered() {
     for (had_lineage, has_lineage) in [(false, false), (true, false), (false, true), (true, true)] {
-        let mut unused = History::bootstrap(had_lineage, 2);
+        let mut unused = TestStore::bootstrap(had_lineage, 2);
         unused.register(7).elect().elect();
-        let mut store = History::in_use(has_lineage, 1);
+        let mut store = TestStore::with_broker_and_topic(has_lineage, 1);
         assert_eq!(store.conflict(&unused.mark()), None);
         let log_dirs = unused.image.brokers[&1].log_dirs.clone();
         let incarnation = store.id();
@@ -131,7 +137,7 @@ fn a_broker_from_an_unused_store_is_still_accepted_once_it_has_registered() {
 
 #[test]
 fn a_backup_is_rejected_after_the_last_topic_was_deleted() {
-    let mut store = History::in_use(false, 1);
+    let mut store = TestStore::with_broker_and_topic(false, 1);
     let backup = store.backup();
     let topic = store.image.topics.keys().next().unwrap().clone();
     store.commit(Record::TopicRemoved(topic));
@@ -141,27 +147,27 @@ fn a_backup_is_rejected_after_the_last_topic_was_deleted() {
 #[test]
 fn a_restored_backup_is_rejected_after_it_caught_up_and_accepted_after_a_recovery() {
     for has_lineage in [false, true] {
-        let mut store = History::in_use(has_lineage, 1);
+        let mut store = TestStore::with_broker_and_topic(has_lineage, 1);
         let mut restored = store.backup();
         let mark = store.create_topic().mark();
         assert_eq!(restored.elect().create_topic().create_topic().conflict(&mark), Some(Older));
-        assert_eq!(restored.move_to(3).conflict(&mark), None);
+        assert_eq!(restored.switch_to_generation(3).conflict(&mark), None);
         assert_eq!(store.conflict(&restored.mark()), Some(Older), "the lost store returns");
     }
 }
 
 #[test]
 fn a_lineage_reveals_a_fork_across_elections_and_switches() {
-    let mut store = History::in_use(true, 1);
+    let mut store = TestStore::with_broker_and_topic(true, 1);
     let mut restored = store.backup();
-    restored.elect().create_topic().elect().move_to(2).move_to(3);
+    restored.elect().create_topic().elect().switch_to_generation(2).switch_to_generation(3);
     assert_eq!(restored.conflict(&store.create_topic().mark()), Some(Older));
     assert_eq!(restored.conflict(&store.elect().mark()), Some(Forked));
 }
 
 #[test]
 fn without_a_lineage_counters_reveal_a_fork() {
-    let mut store = History::in_use(false, 1);
+    let mut store = TestStore::with_broker_and_topic(false, 1);
     let mut restored = store.backup();
     restored.elect().register(2).create_topic().create_topic().elect();
     assert_eq!(restored.conflict(&store.register(2).mark()), Some(Forked));
@@ -170,9 +176,9 @@ fn without_a_lineage_counters_reveal_a_fork() {
 }
 
 #[test]
-fn a_change_without_a_commit_is_an_edit() {
+fn a_change_without_a_commit_is_detected_as_an_external_edit() {
     for has_lineage in [false, true] {
-        let mut store = History::in_use(has_lineage, 1);
+        let mut store = TestStore::with_broker_and_topic(has_lineage, 1);
         let mark = store.mark();
         let name = store.image.topics.keys().next().unwrap().clone();
         store.image.apply(&Record::TopicRemoved(name));
@@ -182,18 +188,18 @@ fn a_change_without_a_commit_is_an_edit() {
 
 #[test]
 fn a_frame_detects_truncation_and_corruption_of_any_byte() {
-    let mark = History::in_use(true, 1).mark();
+    let mark = TestStore::with_broker_and_topic(true, 1).mark();
     let bytes = frame::encode(&mark);
     assert_eq!(frame::decode(&bytes), Ok((mark, &[][..])));
     for at in 0..bytes.len() {
         let mut corrupt = bytes.clone();
         corrupt[at] ^= 0x80;
-        assert!(frame::decode::<Mark>(&corrupt).is_err());
-        assert!(frame::decode::<Mark>(&bytes[..at]).is_err());
+        assert!(frame::decode::<SeenMetadata>(&corrupt).is_err());
+        assert!(frame::decode::<SeenMetadata>(&bytes[..at]).is_err());
     }
 }
 
-/// The encoding of `Mark` and `Conflict` must not change, because controllers store these values,
+/// The encoding of `SeenMetadata` and `Conflict` must not change, because controllers store these values,
 /// and servers of different releases exchange them.
 #[test]
 fn marks_and_conflicts_have_the_bytes_of_the_golden_file() {
@@ -201,10 +207,13 @@ fn marks_and_conflicts_have_the_bytes_of_the_golden_file() {
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         format!("{name} {hex}\n")
     };
-    let mut text = line("mark", frame::encode(&History::in_use(true, 1).mark()));
-    text += &line("mark-without-lineage", frame::encode(&History::in_use(false, 1).mark()));
+    let mut text = line("mark", frame::encode(&TestStore::with_broker_and_topic(true, 1).mark()));
+    text += &line(
+        "mark-without-lineage",
+        frame::encode(&TestStore::with_broker_and_topic(false, 1).mark()),
+    );
     for kind in [Empty, Foreign, Older, Forked, Edited] {
-        text += &line(&format!("conflict-{kind:?}"), frame::encode(&kind.because("detail")));
+        text += &line(&format!("conflict-{kind:?}"), frame::encode(&kind.with_detail("detail")));
     }
     assert_eq!(text, include_str!("../../tests/golden/identity"));
 }

@@ -49,7 +49,7 @@ pub(crate) fn record() -> impl Strategy<Value = Record> {
 
 fn lineage() -> impl Strategy<Value = Lineage> {
     (uuid(), any::<u64>(), any::<u64>()).prop_map(|(nonce, offset, fingerprint)| {
-        Lineage::extended(
+        Lineage::with_new_term(
             None,
             TermStart { epoch: ControllerEpoch::default(), nonce, offset, fingerprint },
         )

@@ -79,11 +79,11 @@ pub(crate) fn step() -> impl Strategy<Value = Step> {
 /// Turns randomly generated test steps into controller commands, taking epochs and partitions from
 /// the current metadata image.
 #[derive(Default)]
-pub(crate) struct Script {
+pub(crate) struct CommandGenerator {
     last_id: u128,
 }
 
-impl Script {
+impl CommandGenerator {
     fn next_id(&mut self) -> Uuid {
         self.last_id += 1;
         Uuid::from_u128(self.last_id)

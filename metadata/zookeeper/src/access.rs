@@ -38,16 +38,16 @@ pub(crate) async fn connect(
         for server in servers.split(',') {
             tokio::spawn(tokio::time::timeout(
                 DIAGNOSIS_TIMEOUT,
-                diagnose(tls.clone(), server.into()),
+                log_handshake_failure(tls.clone(), server.into()),
             ));
         }
     })?;
-    tokio::spawn(follow_reloads(tls.clone(), current, client.state_watcher()));
+    tokio::spawn(watch_certificate_reloads(tls.clone(), current, client.state_watcher()));
     Ok(client)
 }
 
 /// Logs why a handshake fails. The client library reports a rejected certificate only as a timeout.
-async fn diagnose(tls: tls::Connector, server: String) -> io::Result<()> {
+async fn log_handshake_failure(tls: tls::Connector, server: String) -> io::Result<()> {
     let host = server.rsplit_once(':').map_or("", |(host, _)| host);
     if let Err(error) = tls.connect(host, resolver::connect(&server).await?).await {
         tracing::warn!("ZooKeeper {server}: {error}; check the zookeeper.ssl.* settings");
@@ -55,7 +55,11 @@ async fn diagnose(tls: tls::Connector, server: String) -> io::Result<()> {
     Ok(())
 }
 
-async fn follow_reloads(tls: tls::Connector, current: TlsDynamicCerts, mut session: StateWatcher) {
+async fn watch_certificate_reloads(
+    tls: tls::Connector,
+    current: TlsDynamicCerts,
+    mut session: StateWatcher,
+) {
     while !session.peek_state().is_terminated() {
         let changed = tls.stores().changed();
         match certificates(&tls) {
@@ -70,7 +74,7 @@ async fn follow_reloads(tls: tls::Connector, current: TlsDynamicCerts, mut sessi
 }
 
 fn certificates(tls: &tls::Connector) -> Result<TlsCerts, Error> {
-    let builder = TlsCerts::builder().with_ca(TlsCa::from_pem(&tls.authorities())?);
+    let builder = TlsCerts::builder().with_ca(TlsCa::from_pem(&tls.trusted_pem())?);
     match tls.pem().identity {
         Some((chain, key)) => builder.with_identity(TlsIdentity::from_pem(&chain, &key)?).build(),
         None => builder.build(),
@@ -79,14 +83,14 @@ fn certificates(tls: &tls::Connector) -> Result<TlsCerts, Error> {
 
 /// Which ACLs new znodes get.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Access {
+pub(crate) enum AclPolicy {
     Open,
     /// As in Kafka: only the creator can write, and anyone can read the znodes that hold no
     /// credentials.
     Protected,
 }
 
-impl Access {
+impl AclPolicy {
     pub(crate) fn of(security: &Security) -> Self {
         if security.set_acl { Self::Protected } else { Self::Open }
     }

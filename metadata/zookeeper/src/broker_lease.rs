@@ -12,10 +12,10 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use zookeeper_client::{Client, Error};
 
-use crate::access::{Access, Security};
+use crate::access::{AclPolicy, Security};
 use crate::config::{Ensemble, OpenError};
 use crate::lease::{self, Renewal};
-use crate::session::{self, retried};
+use crate::session::{self, retry_on_connection_loss};
 use crate::znodes::{BROKER_IDS, coordination};
 
 /// Backoff before a new session is requested.
@@ -61,7 +61,7 @@ impl BrokerLease {
         let (renewed, renewals) = watch::channel(None);
         let (release, released) = mpsc::channel(1);
         let mut task = JoinSet::new();
-        task.spawn(Holder { ensemble, config, renewed, released }.run());
+        task.spawn(LeaseTask { ensemble, config, renewed, released }.run());
         Ok(Self { renewals, release, _task: task })
     }
 
@@ -87,7 +87,7 @@ impl BrokerLease {
     }
 }
 
-struct Holder {
+struct LeaseTask {
     ensemble: Ensemble,
     config: BrokerLeaseConfig,
     renewed: watch::Sender<Option<Renewal>>,
@@ -95,7 +95,7 @@ struct Holder {
 }
 
 /// Why a broker stopped holding its ephemeral znode.
-enum Stop {
+enum StopReason {
     Released,
     /// Another ZooKeeper session recreated the broker's znode. That session belongs to another
     /// process with this broker id, or is an earlier session of this process whose request was
@@ -103,13 +103,13 @@ enum Stop {
     Replaced,
 }
 
-impl Holder {
+impl LeaseTask {
     async fn run(mut self) {
         loop {
             let root = session::connect(&self.ensemble, &self.config.security).await;
             let ended = match root.map(|root| session::chrooted(root, &self.ensemble)) {
                 Ok(Ok(client)) => match self.hold(&client).await {
-                    Ok(Stop::Replaced) => self.wait_for_deletion(&client).await,
+                    Ok(StopReason::Replaced) => self.wait_for_deletion(&client).await,
                     ended => ended,
                 },
                 Err(error) => Err(error),
@@ -120,8 +120,8 @@ impl Holder {
             };
             self.renewed.send_replace(None);
             match ended {
-                Ok(Stop::Released) => return,
-                Ok(Stop::Replaced) => {}
+                Ok(StopReason::Released) => return,
+                Ok(StopReason::Replaced) => {}
                 Err(error) => {
                     let servers = &self.ensemble.servers;
                     tracing::warn!("this broker has no session with ZooKeeper {servers}: {error}");
@@ -131,27 +131,37 @@ impl Holder {
         }
     }
 
-    async fn hold(&mut self, client: &Client) -> Result<Stop, Error> {
+    async fn hold(&mut self, client: &Client) -> Result<StopReason, Error> {
         let path = format!("{BROKER_IDS}/{}", self.config.broker_id);
-        let since =
-            session::claim(client, Access::of(&self.config.security), &path, &self.value()).await?;
+        let since = session::claim_ephemeral(
+            client,
+            AclPolicy::of(&self.config.security),
+            &path,
+            &self.value(),
+        )
+        .await?;
         let renewed = self.renewed.clone();
-        let leased = lease::keep(client, |renewal| {
+        let leased = lease::keep_renewing(client, |renewal| {
             renewed.send_replace(renewal);
         });
         tokio::pin!(leased);
         loop {
             let (stat, watcher) = tokio::select! {
-                seen = retried(|| client.check_and_watch_stat(&path)) => seen?,
+                seen = retry_on_connection_loss(|| client.check_and_watch_stat(&path)) => seen?,
                 error = &mut leased => return Err(error),
             };
             match stat {
                 Some(stat) if stat.ephemeral_owner == client.session_id().0 => {}
-                Some(stat) if stat.czxid > since => return Ok(Stop::Replaced),
+                Some(stat) if stat.czxid > since => return Ok(StopReason::Replaced),
                 _ => {
                     tracing::warn!("{path} was deleted by another client; recreating it");
-                    session::claim(client, Access::of(&self.config.security), &path, &self.value())
-                        .await?;
+                    session::claim_ephemeral(
+                        client,
+                        AclPolicy::of(&self.config.security),
+                        &path,
+                        &self.value(),
+                    )
+                    .await?;
                     continue;
                 }
             }
@@ -167,7 +177,7 @@ impl Holder {
                         client.delete(&path, None).await.ok();
                     }
                     done.send(()).ok();
-                    return Ok(Stop::Released);
+                    return Ok(StopReason::Released);
                 }
             }
         }
@@ -175,23 +185,24 @@ impl Holder {
 
     /// Waits while another session owns this broker's znode. Deleting the znode instead could make
     /// the two sessions replace each other's znode forever.
-    async fn wait_for_deletion(&mut self, client: &Client) -> Result<Stop, Error> {
+    async fn wait_for_deletion(&mut self, client: &Client) -> Result<StopReason, Error> {
         self.renewed.send_replace(None);
         let path = format!("{BROKER_IDS}/{}", self.config.broker_id);
         tracing::info!(
             "Another session owns {path} (a newer lease, a delayed request, or another process with this broker id); waiting for it to end"
         );
         loop {
-            let (stat, watcher) = retried(|| client.check_and_watch_stat(&path)).await?;
+            let (stat, watcher) =
+                retry_on_connection_loss(|| client.check_and_watch_stat(&path)).await?;
             if stat.is_none() {
-                return Ok(Stop::Replaced);
+                return Ok(StopReason::Replaced);
             }
             tokio::select! {
                 _ = watcher.changed() => {}
-                error = session::ended(client) => return Err(error),
+                error = session::wait_until_ended(client) => return Err(error),
                 Some(done) = self.released.recv() => {
                     done.send(()).ok();
-                    return Ok(Stop::Released);
+                    return Ok(StopReason::Released);
                 }
             }
         }
@@ -199,6 +210,6 @@ impl Holder {
 
     fn value(&self) -> Vec<u8> {
         let now = recorder::unix_time().as_millis();
-        coordination::broker_id(&self.config.listeners, self.config.rack.as_deref(), now)
+        coordination::encode_broker_id(&self.config.listeners, self.config.rack.as_deref(), now)
     }
 }

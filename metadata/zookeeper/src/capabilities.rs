@@ -4,9 +4,9 @@ use futures::future::join_all;
 use metadata::Uuid;
 use zookeeper_client::{Client, Error, MultiWriteError};
 
-use crate::access::Access;
+use crate::access::AclPolicy;
 use crate::config::{Ensemble, ZooKeeperConfig};
-use crate::session::{SessionError, is_lost, retried};
+use crate::session::{SessionError, is_connection_loss, retry_on_connection_loss};
 use crate::znodes::plan::CHANGES_BYTES_MAX;
 use crate::znodes::{BASE, JANUS};
 
@@ -21,14 +21,16 @@ pub(crate) async fn check_operations(
     ensemble: &Ensemble,
     config: &ZooKeeperConfig,
 ) -> Result<(), SessionError> {
-    retried(|| async {
+    retry_on_connection_loss(|| async {
         let mut reader = root.new_multi_reader();
         reader.add_get_data(JANUS)?;
         reader.commit().await
     })
     .await?;
-    let parents = retried(|| existing_parents(root, ensemble)).await?;
-    let denial = retried(|| dry_run(root, Access::of(&config.security), &parents, &[])).await?;
+    let parents = retry_on_connection_loss(|| existing_parents(root, ensemble)).await?;
+    let denial =
+        retry_on_connection_loss(|| dry_run(root, AclPolicy::of(&config.security), &parents, &[]))
+            .await?;
     denial.map_or(Ok(()), |reason| Err(config.unsupported(reason).into()))
 }
 
@@ -42,11 +44,11 @@ pub(crate) async fn check_transaction_size(
     for _ in 0..SIZE_ATTEMPTS {
         // Run these small reads before every attempt, to show that the connection works. A
         // disconnect during the large transaction below is then probably caused by its size.
-        let parents = retried(|| existing_parents(root, ensemble)).await?;
-        match dry_run(root, Access::of(&config.security), &parents[..1], &data).await {
+        let parents = retry_on_connection_loss(|| existing_parents(root, ensemble)).await?;
+        match dry_run(root, AclPolicy::of(&config.security), &parents[..1], &data).await {
             Ok(None) => return Ok(()),
             Ok(Some(reason)) => return Err(config.unsupported(reason).into()),
-            Err(error) if is_lost(&error) => {}
+            Err(error) if is_connection_loss(&error) => {}
             Err(error) => return Err(error.into()),
         }
     }
@@ -75,7 +77,7 @@ async fn existing_parents(root: &Client, ensemble: &Ensemble) -> Result<Vec<Stri
 /// each parent, then fails on purpose. Returns the reason if ZooKeeper rejected a create or delete.
 async fn dry_run(
     root: &Client,
-    access: Access,
+    access: AclPolicy,
     parents: &[String],
     data: &[u8],
 ) -> Result<Option<String>, Error> {

@@ -16,7 +16,7 @@ use mutants::Mutant;
 use zookeeper_client::{CheckWriteError, Client, Error, MultiReadResult, MultiWriteResult};
 
 use crate::leadership::Term;
-use crate::session::{is_lost, retried};
+use crate::session::{is_connection_loss, retry_on_connection_loss};
 use crate::znodes::coordination::{self, OffsetJson};
 use crate::znodes::json::ReadError;
 use crate::znodes::plan::{CHANGES_BYTES_MAX, Change, format_after, missing_parents};
@@ -32,7 +32,7 @@ const REPAIRS_MAX: usize = 3;
 
 /// The metadata offset of the controller's last commit, and the znode version of `/janus/offset`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Cursor {
+pub(crate) struct CommitCursor {
     pub(crate) offset: Offset,
     pub(crate) version: i32,
     /// The version of Janus's znode format, as stored in `/janus/offset`.
@@ -79,7 +79,7 @@ impl From<Error> for WriteError {
 }
 
 /// The result of sending a transaction once.
-enum Attempt {
+enum AttemptResult {
     Done {
         version: i32,
     },
@@ -101,44 +101,50 @@ enum Attempt {
 /// unique, because it identifies the transaction if the response is lost.
 pub(crate) async fn write(
     term: &Term,
-    cursor: Cursor,
+    cursor: CommitCursor,
     token: Uuid,
     changes: Vec<Change>,
-) -> Result<Cursor, WriteError> {
-    let cursor = Cursor { format: format_after(cursor.format, &changes), ..cursor };
+) -> Result<CommitCursor, WriteError> {
+    let cursor = CommitCursor { format: format_after(cursor.format, &changes), ..cursor };
     write_at(term, cursor, cursor.offset + 1, token, changes).await
 }
 
 /// Fences this controller's in-flight transactions by rewriting `/janus/offset`, so that their
 /// version checks fail. Also returns the unique id of the last transaction that was applied.
-pub(crate) async fn settle(term: &Term) -> Result<(Cursor, Uuid), WriteError> {
+pub(crate) async fn fence_in_flight_writes(
+    term: &Term,
+) -> Result<(CommitCursor, Uuid), WriteError> {
     let (_, OffsetJson { offset, commit: last, version: format, digest }, version) =
-        read_fences(&term.client).await?;
-    let (cursor, token) = (Cursor { offset, version, format, digest }, Uuid::new_v4());
+        read_epoch_and_offset(&term.client).await?;
+    let (cursor, token) = (CommitCursor { offset, version, format, digest }, Uuid::new_v4());
     Ok((write_at(term, cursor, offset, token, Vec::new()).await?, last))
 }
 
 async fn write_at(
     term: &Term,
-    mut cursor: Cursor,
+    mut cursor: CommitCursor,
     offset: Offset,
     token: Uuid,
     mut changes: Vec<Change>,
-) -> Result<Cursor, WriteError> {
+) -> Result<CommitCursor, WriteError> {
     let (mut lost, mut repairs) = (0, 0);
     loop {
         match try_write(term, cursor, offset, token, &changes).await? {
-            Attempt::Done { version } => return Ok(Cursor { offset, version, ..cursor }),
-            Attempt::Lost if lost + 1 < ATTEMPTS_MAX => lost += 1,
-            Attempt::Lost => {
+            AttemptResult::Done { version } => {
+                return Ok(CommitCursor { offset, version, ..cursor });
+            }
+            AttemptResult::Lost if lost + 1 < ATTEMPTS_MAX => lost += 1,
+            AttemptResult::Lost => {
                 let bytes = changes.iter().map(|it| it.encoded_len(term.client.path())).sum();
                 return Err(WriteError::Disconnects { bytes });
             }
-            Attempt::Deposed => return deposed(term, cursor, offset, token, lost > 0).await,
-            Attempt::OffsetChanged => {
-                let (_, found, version) = read_fences(&term.client).await?;
+            AttemptResult::Deposed => {
+                return resolve_fenced_write(term, cursor, offset, token, lost > 0).await;
+            }
+            AttemptResult::OffsetChanged => {
+                let (_, found, version) = read_epoch_and_offset(&term.client).await?;
                 if found.commit == token {
-                    return Ok(Cursor { offset, version, ..cursor });
+                    return Ok(CommitCursor { offset, version, ..cursor });
                 }
                 return Err(WriteError::Unknown(format!(
                     "{OFFSET} was written by another client: it has version {version}"
@@ -146,20 +152,20 @@ async fn write_at(
             }
             // Recreate `/janus/offset` and retry only if every earlier attempt got a response. An
             // attempt whose response was lost may have been applied, and must not be applied twice.
-            Attempt::OffsetMissing if repairs < REPAIRS_MAX && lost == 0 => {
+            AttemptResult::OffsetMissing if repairs < REPAIRS_MAX && lost == 0 => {
                 tracing::warn!("{OFFSET} was deleted by another client; recreating it");
                 repairs += 1;
                 create_offset(term, cursor).await?;
                 cursor.version = 0;
             }
-            Attempt::OffsetMissing => {
+            AttemptResult::OffsetMissing => {
                 return Err(WriteError::Unknown(format!("{OFFSET} was deleted by another client")));
             }
-            Attempt::TreeMismatch if repairs < REPAIRS_MAX => {
+            AttemptResult::TreeMismatch if repairs < REPAIRS_MAX => {
                 repairs += 1;
-                changes = repair(&term.client, changes).await?;
+                changes = adapt_to_existing_znodes(&term.client, changes).await?;
             }
-            Attempt::TreeMismatch => {
+            AttemptResult::TreeMismatch => {
                 let reason = "another client keeps modifying the znodes";
                 return Err(WriteError::Unknown(reason.into()));
             }
@@ -169,17 +175,17 @@ async fn write_at(
 
 async fn try_write(
     term: &Term,
-    cursor: Cursor,
+    cursor: CommitCursor,
     offset: Offset,
     token: Uuid,
     changes: &[Change],
-) -> Result<Attempt, WriteError> {
+) -> Result<AttemptResult, WriteError> {
     let client = &term.client;
     let epoch_version = (!mutants::active(Mutant::IgnoreOwnEpoch)).then_some(term.epoch_version);
     let mut writer = client.new_check_writer(CONTROLLER_EPOCH, epoch_version)?;
     writer.add_set_data(
         OFFSET,
-        &coordination::offset(cursor.format, offset, token, cursor.digest),
+        &coordination::encode_offset(cursor.format, offset, token, cursor.digest),
         Some(cursor.version),
     )?;
     for change in changes {
@@ -193,25 +199,29 @@ async fn try_write(
     }
     match writer.commit().await {
         Ok(results) => match results.first() {
-            Some(MultiWriteResult::SetData { stat }) => Ok(Attempt::Done { version: stat.version }),
+            Some(MultiWriteResult::SetData { stat }) => {
+                Ok(AttemptResult::Done { version: stat.version })
+            }
             other => {
                 Err(WriteError::Unknown(format!("unexpected response from ZooKeeper: {other:?}")))
             }
         },
-        Err(CheckWriteError::RequestFailed { source }) if is_lost(&source) => Ok(Attempt::Lost),
+        Err(CheckWriteError::RequestFailed { source }) if is_connection_loss(&source) => {
+            Ok(AttemptResult::Lost)
+        }
         Err(CheckWriteError::CheckFailed { source: Error::BadVersion | Error::NoNode }) => {
-            Ok(Attempt::Deposed)
+            Ok(AttemptResult::Deposed)
         }
         Err(CheckWriteError::OperationFailed { index: 0, source: Error::BadVersion }) => {
-            Ok(Attempt::OffsetChanged)
+            Ok(AttemptResult::OffsetChanged)
         }
         Err(CheckWriteError::OperationFailed { index: 0, source: Error::NoNode }) => {
-            Ok(Attempt::OffsetMissing)
+            Ok(AttemptResult::OffsetMissing)
         }
         Err(CheckWriteError::OperationFailed {
             source: Error::NoNode | Error::NodeExists | Error::NotEmpty,
             index: 1..,
-        }) => Ok(Attempt::TreeMismatch),
+        }) => Ok(AttemptResult::TreeMismatch),
         Err(CheckWriteError::OperationFailed { index, source }) => {
             let path =
                 index.checked_sub(1).and_then(|it| changes.get(it)).map_or(OFFSET, Change::path);
@@ -223,13 +233,16 @@ async fn try_write(
 
 /// Recreates `/janus/offset` with its previous offset, because brokers reject metadata with a lower
 /// offset than they have seen.
-async fn create_offset(term: &Term, Cursor { offset, format, .. }: Cursor) -> Result<(), Error> {
+async fn create_offset(
+    term: &Term,
+    CommitCursor { offset, format, .. }: CommitCursor,
+) -> Result<(), Error> {
     for (path, data) in [
-        (JANUS, coordination::format(format)),
-        (OFFSET, coordination::offset(format, offset, Uuid::nil(), None)),
+        (JANUS, coordination::encode_format(format)),
+        (OFFSET, coordination::encode_offset(format, offset, Uuid::nil(), None)),
     ] {
         let options = term.access.persistent(path);
-        match retried(|| term.client.create(path, &data, &options)).await {
+        match retry_on_connection_loss(|| term.client.create(path, &data, &options)).await {
             Ok(_) | Err(Error::NodeExists) => {}
             Err(error) => return Err(error),
         }
@@ -240,16 +253,16 @@ async fn create_offset(term: &Term, Cursor { offset, format, .. }: Cursor) -> Re
 /// Handles a transaction that failed the `/controller_epoch` check. An earlier attempt whose
 /// response was lost may have succeeded. In that case `/janus/offset` holds the transaction's
 /// unique `token`, until the next leader commits.
-async fn deposed(
+async fn resolve_fenced_write(
     term: &Term,
-    cursor: Cursor,
+    cursor: CommitCursor,
     offset: Offset,
     token: Uuid,
     lost: bool,
-) -> Result<Cursor, WriteError> {
-    let (current, found, version) = read_fences(&term.client).await?;
+) -> Result<CommitCursor, WriteError> {
+    let (current, found, version) = read_epoch_and_offset(&term.client).await?;
     if found.commit == token {
-        return Ok(Cursor { offset, version, ..cursor });
+        return Ok(CommitCursor { offset, version, ..cursor });
     }
     if lost && version != cursor.version {
         let reason = "leadership was lost while the connection was down";
@@ -266,8 +279,10 @@ async fn deposed(
 }
 
 /// Reads the controller epoch, the last commit, and the znode version of `/janus/offset`.
-pub(crate) async fn read_fences(client: &Client) -> Result<(u64, OffsetJson, i32), WriteError> {
-    let results = retried(|| async {
+pub(crate) async fn read_epoch_and_offset(
+    client: &Client,
+) -> Result<(u64, OffsetJson, i32), WriteError> {
+    let results = retry_on_connection_loss(|| async {
         let synced = client.sync("/");
         let mut reader = client.new_multi_reader();
         reader.add_get_data(CONTROLLER_EPOCH)?;
@@ -295,7 +310,10 @@ pub(crate) async fn read_fences(client: &Client) -> Result<(u64, OffsetJson, i32
 
 /// Rewrites a failed transaction's `changes` to match the znodes that actually exist, after another
 /// ZooKeeper client created or deleted some.
-async fn repair(client: &Client, changes: Vec<Change>) -> Result<Vec<Change>, WriteError> {
+async fn adapt_to_existing_znodes(
+    client: &Client,
+    changes: Vec<Change>,
+) -> Result<Vec<Change>, WriteError> {
     let parents: Vec<String> = missing_parents(&changes).into_iter().map(str::to_owned).collect();
     let mut paths = parents.clone();
     paths.extend(changes.iter().map(|change| change.path().to_owned()));
@@ -339,7 +357,7 @@ async fn repair(client: &Client, changes: Vec<Change>) -> Result<Vec<Change>, Wr
 }
 
 async fn check_exists(client: Client, path: String) -> Result<(String, bool), Error> {
-    let stat = retried(|| client.check_stat(&path)).await?;
+    let stat = retry_on_connection_loss(|| client.check_stat(&path)).await?;
     Ok((path, stat.is_some()))
 }
 
@@ -387,7 +405,7 @@ pub(crate) async fn descendants(client: &Client, path: &str) -> Result<Vec<Strin
 
 /// The paths of a znode's children.
 async fn list(client: Client, path: String) -> Result<Vec<String>, Error> {
-    match retried(|| client.list_children(&path)).await {
+    match retry_on_connection_loss(|| client.list_children(&path)).await {
         Ok(names) => Ok(names.iter().map(|name| format!("{path}/{name}")).collect()),
         Err(Error::NoNode) => Ok(Vec::new()),
         Err(error) => Err(error),

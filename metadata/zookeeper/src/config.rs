@@ -96,9 +96,9 @@ impl OpenError {
     /// running controller reports. Returns `None` for other errors.
     pub(crate) fn conflict(&self) -> Option<Conflict> {
         match self {
-            Self::Lost { .. } => Some(ConflictKind::Empty.because("its znodes are gone")),
+            Self::Lost { .. } => Some(ConflictKind::Empty.with_detail("its znodes are gone")),
             Self::Foreign { found, .. } => {
-                Some(ConflictKind::Foreign.because(format!("it belongs to cluster {found:?}")))
+                Some(ConflictKind::Foreign.with_detail(format!("it belongs to cluster {found:?}")))
             }
             _ => None,
         }

@@ -4,7 +4,7 @@
 use metadata::{Store, Uuid};
 use zookeeper_client::{Client, Error};
 
-use crate::commit::{WriteError, read_fences};
+use crate::commit::{WriteError, read_epoch_and_offset};
 use crate::config::{OpenError, ZooKeeperConfig};
 use crate::session::{chrooted, read};
 use crate::znodes::{MODE, OFFSET, access, coordination, json};
@@ -31,7 +31,7 @@ pub async fn remove_credentials(config: &ZooKeeperConfig) -> Result<usize, OpenE
 }
 
 async fn remove(client: &Client, generation: u32) -> Result<usize, WriteError> {
-    let (_, last, mut version) = read_fences(client).await?;
+    let (_, last, mut version) = read_epoch_and_offset(client).await?;
     let mode = read(client, MODE).await?.map(|data| json::parse_mode(MODE, &data)).transpose()?;
     let is_left = mode.is_some_and(|it| {
         it.generation == generation && it.next.is_none() && matches!(it.serves, Store::Raft { .. })
@@ -41,7 +41,7 @@ async fn remove(client: &Client, generation: u32) -> Result<usize, WriteError> {
     if !is_left || last.version < json::format_at(metadata::features::SECURITY) {
         return Ok(0);
     }
-    let users = access::remove_credentials(&load::read_access(client).await?);
+    let users = access::remove_credentials(&load::read_security_metadata(client).await?);
     for (path, data) in &users {
         // Update `/janus/offset` conditionally in the same transaction, so that this write cannot
         // race with a switch back to ZooKeeper. Clear the metadata checksum in that znode, because
@@ -49,7 +49,7 @@ async fn remove(client: &Client, generation: u32) -> Result<usize, WriteError> {
         let mut writer = client.new_multi_writer();
         writer.add_set_data(
             OFFSET,
-            &coordination::offset(last.version, last.offset, Uuid::nil(), None),
+            &coordination::encode_offset(last.version, last.offset, Uuid::nil(), None),
             Some(version),
         )?;
         writer.add_set_data(path, data, None)?;

@@ -36,12 +36,12 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
 use zookeeper_client::{Client, Error, MultiReadResult, MultiWriteResult, Stat};
 
-use crate::access::Access;
+use crate::access::AclPolicy;
 use crate::config::{Ensemble, OpenError, ZooKeeperConfig};
 use crate::leadership::{ElectionState, Term};
 use crate::lease;
 use crate::registration::{self, Session};
-use crate::session::{self, SessionError, is_lost, retried};
+use crate::session::{self, SessionError, is_connection_loss, retry_on_connection_loss};
 use crate::znodes::coordination::{self, Lock};
 use crate::znodes::{
     BROKER_IDS, CANDIDATES, CONTROLLER, CONTROLLER_EPOCH, MODE, candidate_path, json,
@@ -93,7 +93,13 @@ impl Election {
         loop {
             let (config, state) = (self.config.clone(), self.state.clone());
             let term = state.epoch().term;
-            let session = match registration::begin(&self.ensemble, &config, term, &mut tree).await
+            let session = match registration::start_session(
+                &self.ensemble,
+                &config,
+                term,
+                &mut tree,
+            )
+            .await
             {
                 Ok(session) => session,
                 // Apache Kafka is using this ensemble. Stop instead of retrying, or this controller
@@ -111,7 +117,7 @@ impl Election {
                     // Report a conflict ("another cluster's ensemble") only if this process has had
                     // a session before. At startup, a session that already uses this controller id
                     // may just belong to the machine that this one replaces.
-                    state.set_conflict(tree.map(|_| ConflictKind::Foreign.because(&reason)));
+                    state.set_conflict(tree.map(|_| ConflictKind::Foreign.with_detail(&reason)));
                     report_open(Ok(()));
                     sleep(REPAIR_PAUSE).await;
                     continue;
@@ -135,15 +141,15 @@ impl Election {
             let began = Instant::now();
             state.set_conflict(None);
             state.begin_session(&session.bulk);
-            let leased = lease::keep(&session.client, |renewal| {
+            let leased = lease::keep_renewing(&session.client, |renewal| {
                 state.set_lease(renewal.is_some());
             });
             let ensemble = self.ensemble.clone();
             let ended = tokio::select! {
-                ended = self.serve(&session) => ended,
+                ended = self.run_session(&session) => ended,
                 error = leased => Err(error),
-                error = session::ended(&session.bulk) => Err(error),
-                () = registration::until_misdirected(&session.client, &ensemble, &config) => {
+                error = session::wait_until_ended(&session.bulk) => Err(error),
+                () = registration::wait_until_wrong_ensemble(&session.client, &ensemble, &config) => {
                     tracing::warn!("{} led to the wrong ensemble; reconnecting", config.connect);
                     tree = None;
                     Err(Error::ClientClosed)
@@ -168,13 +174,13 @@ impl Election {
         }
     }
 
-    async fn serve(&mut self, session: &Session) -> Result<Closed, Error> {
+    async fn run_session(&mut self, session: &Session) -> Result<Closed, Error> {
         let client = &session.client;
-        let mut live = self.read_live(client).await?;
-        let mut candidates = self.read_candidates(client).await?;
-        let mut mode = self.read_mode(client).await?;
+        let mut live = self.watch_live_brokers(client).await?;
+        let mut candidates = self.watch_candidates(client).await?;
+        let mut mode = self.watch_mode(client).await?;
         loop {
-            let (view, mut changed) = read_view(client).await?;
+            let (view, mut changed) = read_election_snapshot(client).await?;
             let Some(view) = view else {
                 sleep(REPAIR_PAUSE).await;
                 continue;
@@ -192,7 +198,7 @@ impl Election {
             } else {
                 self.follow(client, &view);
             }
-            if let Some(why) = self.must_elect(session, &view) {
+            if let Some(why) = self.election_reason(session, &view) {
                 tracing::info!("Starting a controller election: {why}");
                 let cause = match view.lock {
                     Some(_) => ControllerFailure::Takeover,
@@ -202,28 +208,28 @@ impl Election {
                 self.elect(client, &view).await?;
                 continue;
             }
-            let mut ended = self.leader_ended(client, &view);
+            let mut ended = self.wait_for_leader_exit(client, &view);
             loop {
                 let resigned_until = self.resigned_until.filter(|_| view.lock.is_none());
                 tokio::select! {
                     () = &mut changed => break,
-                    () = &mut live => live = self.read_live(client).await?,
-                    () = &mut candidates => candidates = self.read_candidates(client).await?,
-                    () = &mut mode => mode = self.read_mode(client).await?,
+                    () = &mut live => live = self.watch_live_brokers(client).await?,
+                    () = &mut candidates => candidates = self.watch_candidates(client).await?,
+                    () = &mut mode => mode = self.watch_mode(client).await?,
                     () = &mut ended => {
                         let leader = view.lock.as_ref().map(|it| it.value.controller);
                         tracing::info!("The process of active controller {leader:?} has exited; taking over");
                         record(Event::ElectionStarted { cause: ControllerFailure::ProcessExited });
-                        self.state.follow(self.epoch(view.term), None);
+                        self.state.become_follower(self.epoch(view.term), None);
                         self.elect(client, &view).await?;
                         break;
                     }
                     Some(()) = OptionFuture::from(resigned_until.map(sleep_until)) => break,
                     Some(request) = self.requests.recv() => {
                         match self.handle(client, &view, request).await? {
-                            Handled::Stay => {}
-                            Handled::Recheck => break,
-                            Handled::Close => return Ok(Closed),
+                            NextAction::Stay => {}
+                            NextAction::Recheck => break,
+                            NextAction::Close => return Ok(Closed),
                         }
                     }
                 }
@@ -233,7 +239,7 @@ impl Election {
 
     /// Whether this session owns `/controller`. An earlier session of this controller may still own
     /// it.
-    fn holds(&self, client: &Client, lock: &HeldLock) -> bool {
+    fn owns_lock(&self, client: &Client, lock: &HeldLock) -> bool {
         lock.owner == client.session_id().0
             || mutants::active(Mutant::TrustLastSession)
                 && lock.value.controller == self.config.controller_id
@@ -241,9 +247,9 @@ impl Election {
 
     /// Whether this session owns `/controller`, and no other client has modified
     /// `/controller_epoch` since the election.
-    fn is_leader(&self, client: &Client, view: &View) -> bool {
+    fn is_leader(&self, client: &Client, view: &ElectionSnapshot) -> bool {
         let term = self.state.term();
-        view.lock.as_ref().is_some_and(|lock| self.holds(client, lock))
+        view.lock.as_ref().is_some_and(|lock| self.owns_lock(client, lock))
             && view.lock.as_ref().is_some_and(|lock| lock.value.term == Some(view.term))
             && view.term >= self.state.epoch().term
             && term.is_none_or(|term| {
@@ -256,29 +262,29 @@ impl Election {
     async fn lead(
         &mut self,
         session: &Session,
-        view: &View,
+        view: &ElectionSnapshot,
     ) -> Result<BoxFuture<'static, ()>, Error> {
-        let live = self.read_live(&session.client).await?;
+        let live = self.watch_live_brokers(&session.client).await?;
         self.resigned_until = None;
         let epoch = self.epoch(view.term);
         let term = Term {
             epoch,
             epoch_version: view.term_version,
             client: session.bulk.clone(),
-            access: Access::of(&self.config.security),
+            access: AclPolicy::of(&self.config.security),
         };
-        self.state.lead(self.config.controller_id, term);
+        self.state.become_leader(self.config.controller_id, term);
         Ok(live)
     }
 
-    fn follow(&mut self, client: &Client, view: &View) {
+    fn follow(&mut self, client: &Client, view: &ElectionSnapshot) {
         let led = view.lock.as_ref().filter(|lock| lock.value.left.is_none());
         let leader = led.map(|lock| lock.value.controller);
         let other = leader.filter(|leader| *leader != self.config.controller_id);
         if other.is_some() {
             self.resigned_until = None;
         }
-        let held = view.lock.as_ref().is_some_and(|lock| self.holds(client, lock));
+        let held = view.lock.as_ref().is_some_and(|lock| self.owns_lock(client, lock));
         if held {
             let (claimed, found) = (view.lock.as_ref().and_then(|it| it.value.term), view.term);
             tracing::warn!(
@@ -286,17 +292,17 @@ impl Election {
                  was elected in epoch {claimed:?}"
             );
         }
-        self.state.follow(self.epoch(view.term), other);
+        self.state.become_follower(self.epoch(view.term), other);
     }
 
     /// Returns the reason for starting an election now, if there is one.
-    fn must_elect(&self, session: &Session, view: &View) -> Option<&'static str> {
+    fn election_reason(&self, session: &Session, view: &ElectionSnapshot) -> Option<&'static str> {
         let me = self.config.controller_id;
         let Some(lock) = &view.lock else {
             let waits = self.resigned_until.is_some_and(|until| Instant::now() < until);
             return (!waits).then_some("there is no active controller");
         };
-        if self.holds(&session.client, lock) {
+        if self.owns_lock(&session.client, lock) {
             let edited = !self.is_leader(&session.client, view);
             return edited.then_some("the epoch was edited");
         }
@@ -326,7 +332,11 @@ impl Election {
     }
 
     /// Resolves when another controller is the leader and its process has exited.
-    fn leader_ended(&self, client: &Client, view: &View) -> BoxFuture<'static, ()> {
+    fn wait_for_leader_exit(
+        &self,
+        client: &Client,
+        view: &ElectionSnapshot,
+    ) -> BoxFuture<'static, ()> {
         let other = view.lock.as_ref().filter(|lock| {
             self.config.fast_failover
                 && lock.value.left.is_none()
@@ -338,25 +348,30 @@ impl Election {
             mapped.or(lock.value.endpoint.as_ref()).cloned()
         });
         match address {
-            Some(address) => async move { probe::until_ended(&address).await }.boxed(),
+            Some(address) => async move { probe::wait_for_process_exit(&address).await }.boxed(),
             None => pending().boxed(),
         }
     }
 
     /// Takes leadership in one transaction, unless another controller wins first. The caller learns
     /// the result by reading `/controller` again.
-    async fn elect(&self, client: &Client, view: &View) -> Result<(), Error> {
-        self.lock(client, view, None).await
+    async fn elect(&self, client: &Client, view: &ElectionSnapshot) -> Result<(), Error> {
+        self.acquire_lock(client, view, None).await
     }
 
     /// Increments `/controller_epoch` and writes `/controller` for this controller. After a switch
     /// to raft, `left` is the raft quorum's generation (its sequence number as a metadata store).
     /// The znode is then persistent, which blocks further elections.
-    async fn lock(&self, client: &Client, view: &View, left: Option<u32>) -> Result<(), Error> {
+    async fn acquire_lock(
+        &self,
+        client: &Client,
+        view: &ElectionSnapshot,
+        left: Option<u32>,
+    ) -> Result<(), Error> {
         let term = view.term.max(self.state.epoch().term) + 1;
-        let lock = coordination::lock(&Lock {
+        let lock = coordination::encode_lock(&Lock {
             controller: self.config.controller_id,
-            timestamp: milliseconds().to_string(),
+            timestamp: unix_ms().to_string(),
             term: Some(term),
             endpoint: Some(self.config.endpoint.clone()),
             successor: None,
@@ -371,7 +386,7 @@ impl Election {
         if view.lock.is_some() {
             writer.add_delete(CONTROLLER, None)?;
         }
-        let access = Access::of(&self.config.security);
+        let access = AclPolicy::of(&self.config.security);
         let kind = if left.is_some() {
             access.persistent(CONTROLLER)
         } else {
@@ -389,7 +404,7 @@ impl Election {
                 Ok(())
             }
             Err(Error::BadVersion | Error::NodeExists | Error::NoNode) => Ok(()),
-            Err(error) if is_lost(&error) => Ok(()),
+            Err(error) if is_connection_loss(&error) => Ok(()),
             Err(error) => Err(error),
         }
     }
@@ -397,31 +412,31 @@ impl Election {
     async fn handle(
         &mut self,
         client: &Client,
-        view: &View,
+        view: &ElectionSnapshot,
         request: Request,
-    ) -> Result<Handled, Error> {
+    ) -> Result<NextAction, Error> {
         match request {
-            Request::Recheck => Ok(Handled::Recheck),
+            Request::Recheck => Ok(NextAction::Recheck),
             Request::Resign(done) => {
                 self.release_leadership(client).await?;
                 self.resigned_until = Some(Instant::now() + RESIGN_BACKOFF);
                 done.send(()).ok();
-                Ok(Handled::Recheck)
+                Ok(NextAction::Recheck)
             }
             Request::Transfer { to, done } => {
                 self.set_successor(client, view, to).await?;
                 done.send(()).ok();
-                Ok(Handled::Stay)
+                Ok(NextAction::Stay)
             }
             Request::Close(done) => {
-                match self.left(client).await? {
+                match self.switched_to_generation(client).await? {
                     Some(generation) => self.mark_abandoned(client, generation).await?,
                     None => self.release_leadership(client).await?,
                 }
                 let candidate = candidate_path(self.config.controller_id);
                 client.delete(&candidate, None).await.ok();
                 done.send(()).ok();
-                Ok(Handled::Close)
+                Ok(NextAction::Close)
             }
         }
     }
@@ -432,14 +447,14 @@ impl Election {
         let mut writer = client.new_check_writer(CONTROLLER_EPOCH, Some(term.epoch_version))?;
         writer.add_delete(CONTROLLER, None)?;
         let written = writer.commit().await.map_err(Error::from);
-        self.state.follow(term.epoch, None);
-        ended_or(written.map(drop))
+        self.state.become_follower(term.epoch, None);
+        ignore_unless_session_ended(written.map(drop))
     }
 
     /// If the cluster has switched from this ensemble to raft, returns the generation (the store
     /// sequence number) of the raft quorum.
-    async fn left(&self, client: &Client) -> Result<Option<u32>, Error> {
-        drop(self.read_mode(client).await?);
+    async fn switched_to_generation(&self, client: &Client) -> Result<Option<u32>, Error> {
+        drop(self.watch_mode(client).await?);
         let mode = self.state.mode().borrow().clone();
         // The caller blocks ZooKeeper elections if this function returns `Some`. During a switch
         // back to ZooKeeper, only the leader may do that: otherwise a standby's shutdown would
@@ -456,11 +471,11 @@ impl Election {
         // Retry after a conflict: when the cluster switches to raft, all controllers close their
         // ZooKeeper stores at the same time and race to write `/controller`.
         for _ in 0..MARK_ATTEMPTS_MAX {
-            let (Some(view), _) = read_view(client).await? else { return Ok(()) };
+            let (Some(view), _) = read_election_snapshot(client).await? else { return Ok(()) };
             if view.lock.as_ref().is_some_and(|lock| lock.value.left >= Some(generation)) {
                 return Ok(());
             }
-            self.lock(client, &view, Some(generation)).await?;
+            self.acquire_lock(client, &view, Some(generation)).await?;
         }
         Ok(())
     }
@@ -470,29 +485,30 @@ impl Election {
     async fn set_successor(
         &self,
         client: &Client,
-        view: &View,
+        view: &ElectionSnapshot,
         successor: Option<ControllerId>,
     ) -> Result<(), Error> {
         let (Some(term), Some(held)) = (self.state.term(), &view.lock) else { return Ok(()) };
-        let lock = coordination::lock(&Lock { successor, ..held.value.clone() });
+        let lock = coordination::encode_lock(&Lock { successor, ..held.value.clone() });
         let mut writer = client.new_check_writer(CONTROLLER_EPOCH, Some(term.epoch_version))?;
         writer.add_set_data(CONTROLLER, &lock, None)?;
-        ended_or(writer.commit().await.map_err(Error::from).map(drop))
+        ignore_unless_session_ended(writer.commit().await.map_err(Error::from).map(drop))
     }
 
     /// Publishes the brokers that hold an ephemeral znode. The returned future resolves when that
     /// set changes.
-    async fn read_live(&self, client: &Client) -> Result<BoxFuture<'static, ()>, Error> {
-        let (names, watcher) = retried(|| client.list_and_watch_children(BROKER_IDS)).await?;
+    async fn watch_live_brokers(&self, client: &Client) -> Result<BoxFuture<'static, ()>, Error> {
+        let (names, watcher) =
+            retry_on_connection_loss(|| client.list_and_watch_children(BROKER_IDS)).await?;
         let live: BTreeSet<BrokerId> = names.iter().filter_map(|name| name.parse().ok()).collect();
-        self.state.set_live(live);
+        self.state.set_live_brokers(live);
         Ok(async move { drop(watcher.changed().await) }.boxed())
     }
 
     /// Publishes the `ModeRecord`, which says which ensemble or raft quorum is in use. The watch is
     /// set before the read, so that no change is missed.
-    async fn read_mode(&self, client: &Client) -> Result<BoxFuture<'static, ()>, Error> {
-        let (_, watcher) = retried(|| client.check_and_watch_stat(MODE)).await?;
+    async fn watch_mode(&self, client: &Client) -> Result<BoxFuture<'static, ()>, Error> {
+        let (_, watcher) = retry_on_connection_loss(|| client.check_and_watch_stat(MODE)).await?;
         let data = session::read(client, MODE).await?;
         match data.map(|data| json::parse_mode(MODE, &data)).transpose() {
             Ok(mode) => self.state.set_mode(mode),
@@ -501,8 +517,9 @@ impl Election {
         Ok(async move { drop(watcher.changed().await) }.boxed())
     }
 
-    async fn read_candidates(&self, client: &Client) -> Result<BoxFuture<'static, ()>, Error> {
-        let (names, watcher) = retried(|| client.list_and_watch_children(CANDIDATES)).await?;
+    async fn watch_candidates(&self, client: &Client) -> Result<BoxFuture<'static, ()>, Error> {
+        let (names, watcher) =
+            retry_on_connection_loss(|| client.list_and_watch_children(CANDIDATES)).await?;
         let mut candidates = BTreeMap::new();
         for id in names.iter().filter_map(|name| name.parse().ok()) {
             let path = candidate_path(id);
@@ -522,14 +539,14 @@ impl Election {
     }
 }
 
-enum Handled {
+enum NextAction {
     Stay,
     Recheck,
     Close,
 }
 
 /// A consistent snapshot of `/controller` and `/controller_epoch`.
-struct View {
+struct ElectionSnapshot {
     term: u64,
     /// Version of `/controller_epoch`.
     term_version: i32,
@@ -546,8 +563,10 @@ struct HeldLock {
 
 /// Reads `/controller` and `/controller_epoch` atomically, and watches `/controller`. The view is
 /// `None` if either value cannot be parsed.
-async fn read_view(client: &Client) -> Result<(Option<View>, BoxFuture<'static, ()>), Error> {
-    let (results, watcher) = retried(|| async {
+async fn read_election_snapshot(
+    client: &Client,
+) -> Result<(Option<ElectionSnapshot>, BoxFuture<'static, ()>), Error> {
+    let (results, watcher) = retry_on_connection_loss(|| async {
         let mut reader = client.new_multi_reader();
         reader.add_get_data(CONTROLLER_EPOCH)?;
         reader.add_get_data(CONTROLLER)?;
@@ -576,7 +595,7 @@ async fn read_view(client: &Client) -> Result<(Option<View>, BoxFuture<'static, 
             let value = coordination::parse_lock(CONTROLLER, &data)?;
             Ok(HeldLock { value, owner: stat.ephemeral_owner, created: stat.czxid })
         });
-        Ok(View { term, term_version: version, lock: lock.transpose()? })
+        Ok(ElectionSnapshot { term, term_version: version, lock: lock.transpose()? })
     });
     if let Err(error) = &view {
         tracing::error!("{error}; delete the znode or restore a valid value");
@@ -587,7 +606,7 @@ async fn read_view(client: &Client) -> Result<(Option<View>, BoxFuture<'static, 
 /// Filters the result of a write to the election znodes, keeping only errors that end the session.
 /// Other errors can be ignored, because the next read of `/controller` shows whether the write took
 /// effect.
-fn ended_or(written: Result<(), Error>) -> Result<(), Error> {
+fn ignore_unless_session_ended(written: Result<(), Error>) -> Result<(), Error> {
     match written {
         Err(error @ (Error::SessionExpired | Error::ClientClosed | Error::AuthFailed)) => {
             Err(error)
@@ -596,6 +615,6 @@ fn ended_or(written: Result<(), Error>) -> Result<(), Error> {
     }
 }
 
-fn milliseconds() -> u128 {
+fn unix_ms() -> u128 {
     recorder::unix_time().as_millis()
 }

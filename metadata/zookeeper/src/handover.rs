@@ -10,7 +10,7 @@ use crate::znodes::{BROKER_IDS, CANDIDATES, CONTROLLER, JANUS, coordination};
 use crate::{capabilities, commit, load, unsupported};
 
 #[derive(Debug)]
-pub struct Handover {
+pub struct HandoverReport {
     /// The ensemble's metadata, with ACLs, credentials and quotas regardless of `janus.version`.
     pub image: ClusterImage,
     /// Kafka metadata that Janus would not apply: a description and an example znode.
@@ -26,11 +26,11 @@ pub struct Handover {
     pub encoded_acl: Option<String>,
 }
 
-pub async fn inspect_handover(config: &ZooKeeperConfig) -> Result<Handover, OpenError> {
+pub async fn inspect_handover(config: &ZooKeeperConfig) -> Result<HandoverReport, OpenError> {
     inspect(config).await.map_err(|error| open_error(error, config))
 }
 
-async fn inspect(config: &ZooKeeperConfig) -> Result<Handover, SessionError> {
+async fn inspect(config: &ZooKeeperConfig) -> Result<HandoverReport, SessionError> {
     let (root, ensemble) = connect(config).await?;
     capabilities::check_operations(&root, &ensemble, config).await?;
     let client = chrooted(root, &ensemble)?;
@@ -39,7 +39,7 @@ async fn inspect(config: &ZooKeeperConfig) -> Result<Handover, SessionError> {
         reason: error.to_string(),
     };
     let mut image = load::read_tree(&client).await.map_err(unreadable)?.image;
-    let access = load::read_access(&client).await.map_err(unreadable)?;
+    let access = load::read_security_metadata(&client).await.map_err(unreadable)?;
     access.records().iter().for_each(|record| image.apply(record));
 
     let mut unsupported = unsupported::find(&client).await?;
@@ -61,7 +61,7 @@ async fn inspect(config: &ZooKeeperConfig) -> Result<Handover, SessionError> {
             encoded_acl = Some(path);
         }
     }
-    Ok(Handover {
+    Ok(HandoverReport {
         image,
         unsupported: unsupported.into_iter().map(|(kind, path)| (kind.1, path)).collect(),
         kafka_is_running,

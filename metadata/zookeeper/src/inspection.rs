@@ -1,11 +1,11 @@
 //! Examines an ensemble without changing it: at startup, and as the target of a mode switch.
 
-use metadata::target::Contents;
+use metadata::target::TargetContents;
 use zookeeper_client::{Client, Error};
 
 use crate::access;
 use crate::config::{Ensemble, OpenError, ZooKeeperConfig};
-use crate::session::{SessionError, children, chrooted, read, retried};
+use crate::session::{SessionError, children, chrooted, read, retry_on_connection_loss};
 use crate::znodes::json::{self, ReadError};
 use crate::znodes::{BROKER_IDS, CANDIDATES, CLUSTER_ID, JANUS, candidate_path, coordination};
 use crate::{capabilities, load, unsupported};
@@ -23,11 +23,11 @@ pub async fn check(config: &ZooKeeperConfig) -> Result<(), OpenError> {
 
 /// The metadata in this ensemble, and the servers that have a session with it. The image is not
 /// consistent if a controller commits meanwhile.
-pub async fn contents(config: &ZooKeeperConfig) -> Result<Contents, OpenError> {
+pub async fn contents(config: &ZooKeeperConfig) -> Result<TargetContents, OpenError> {
     read_contents(config).await.map_err(|error| open_error(error, config))
 }
 
-async fn read_contents(config: &ZooKeeperConfig) -> Result<Contents, SessionError> {
+async fn read_contents(config: &ZooKeeperConfig) -> Result<TargetContents, SessionError> {
     let (root, ensemble) = connect(config).await?;
     let client = chrooted(root, &ensemble)?;
     let tree = load::read_tree(&client).await.map_err(|error| OpenError::Unreadable {
@@ -36,7 +36,8 @@ async fn read_contents(config: &ZooKeeperConfig) -> Result<Contents, SessionErro
     })?;
     let brokers = children(&client, BROKER_IDS).await?;
     let live_brokers = brokers.iter().filter_map(|name| name.parse().ok()).collect();
-    let mut contents = Contents { image: tree.image, live_brokers, ..Contents::default() };
+    let mut contents =
+        TargetContents { image: tree.image, live_brokers, ..TargetContents::default() };
     for name in children(&client, CANDIDATES).await? {
         let Ok(id) = name.parse() else { continue };
         let path = candidate_path(id);
@@ -56,7 +57,7 @@ pub(crate) async fn connect(config: &ZooKeeperConfig) -> Result<(Client, Ensembl
         Ensemble::new(&config.connect, &config.server_address_map, config.session_timeout_ms)?;
     let connector = Client::connector().with_session_timeout(ensemble.session_timeout);
     let root = access::connect(&config.security, connector, &ensemble.servers).await?;
-    retried(|| root.sync("/")).await?;
+    retry_on_connection_loss(|| root.sync("/")).await?;
     check_tree(&chrooted(root.clone(), &ensemble)?, config).await?;
     Ok((root, ensemble))
 }
@@ -95,7 +96,7 @@ pub(crate) async fn check_usable(
 
 /// Converts ZooKeeper errors that a retry cannot fix, such as a failed login, into
 /// `SessionError::Rejected` with advice for the operator.
-pub(crate) fn explain(error: SessionError, config: &ZooKeeperConfig) -> SessionError {
+pub(crate) fn reject_if_permanent(error: SessionError, config: &ZooKeeperConfig) -> SessionError {
     let reason = match error {
         SessionError::Lost(Error::NoAuth) => {
             "its ZooKeeper ACLs deny access; configure the login or certificate that owns the znodes \
@@ -117,7 +118,7 @@ pub(crate) fn explain(error: SessionError, config: &ZooKeeperConfig) -> SessionE
 }
 
 pub(crate) fn open_error(error: SessionError, config: &ZooKeeperConfig) -> OpenError {
-    match explain(error, config) {
+    match reject_if_permanent(error, config) {
         SessionError::Rejected(error) => error,
         error => OpenError::Unreachable {
             connect: config.connect.clone(),

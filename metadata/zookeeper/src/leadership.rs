@@ -21,7 +21,7 @@ pub(crate) struct Term {
     pub(crate) epoch_version: i32,
     /// The client that reads and writes the metadata znodes.
     pub(crate) client: Client,
-    pub(crate) access: crate::access::Access,
+    pub(crate) access: crate::access::AclPolicy,
 }
 
 pub(crate) struct ElectionState {
@@ -66,7 +66,7 @@ impl ElectionState {
         self.leadership.subscribe()
     }
 
-    pub(crate) fn live(&self) -> watch::Receiver<BTreeSet<BrokerId>> {
+    pub(crate) fn live_brokers(&self) -> watch::Receiver<BTreeSet<BrokerId>> {
         self.live.subscribe()
     }
 
@@ -134,7 +134,7 @@ impl ElectionState {
     }
 
     /// Records that this controller is the leader.
-    pub(crate) fn lead(&self, me: ControllerId, term: Term) {
+    pub(crate) fn become_leader(&self, me: ControllerId, term: Term) {
         self.change(|state| {
             state.seen = Leadership { epoch: term.epoch, leader: Some(me) };
             state.term = Some(term);
@@ -143,7 +143,7 @@ impl ElectionState {
 
     /// Records that another controller is the leader, or that there is none. The published epoch
     /// never decreases, even if `/controller_epoch` does.
-    pub(crate) fn follow(&self, epoch: ControllerEpoch, leader: Option<ControllerId>) {
+    pub(crate) fn become_follower(&self, epoch: ControllerEpoch, leader: Option<ControllerId>) {
         self.change(|state| {
             let current = epoch >= state.seen.epoch;
             let epoch = epoch.max(state.seen.epoch);
@@ -159,12 +159,11 @@ impl ElectionState {
         });
     }
 
-    /// How many times the ZooKeeper session lease has expired so far.
-    pub(crate) fn lapses(&self) -> u64 {
+    pub(crate) fn lease_expiry_count(&self) -> u64 {
         self.lock().lapses
     }
 
-    pub(crate) fn set_live(&self, brokers: BTreeSet<BrokerId>) {
+    pub(crate) fn set_live_brokers(&self, brokers: BTreeSet<BrokerId>) {
         self.live.send_if_modified(|live| std::mem::replace(live, brokers.clone()) != brokers);
     }
 
@@ -173,7 +172,7 @@ impl ElectionState {
     }
 
     /// Waits until controller `me` is no longer the leader in `epoch`.
-    pub(crate) async fn deposed(&self, me: ControllerId, epoch: ControllerEpoch) {
+    pub(crate) async fn wait_until_deposed(&self, me: ControllerId, epoch: ControllerEpoch) {
         let ours = Leadership { epoch, leader: Some(me) };
         let mut leadership = self.leadership();
         // This cannot fail, because `self` owns the sender.
@@ -210,7 +209,7 @@ mod tests {
         let leadership = state.leadership();
         let now = || *leadership.borrow();
         assert_eq!(now(), Leadership { epoch: epoch(0), leader: None });
-        state.follow(epoch(4), Some(1));
+        state.become_follower(epoch(4), Some(1));
         assert_eq!(now(), Leadership { epoch: epoch(4), leader: None });
         state.set_lease(true);
         assert_eq!(now(), Leadership { epoch: epoch(4), leader: Some(1) });
@@ -222,8 +221,8 @@ mod tests {
     fn epochs_only_rise() {
         let state = ElectionState::new(3);
         state.set_lease(true);
-        state.follow(epoch(4), Some(1));
-        state.follow(epoch(2), Some(2));
+        state.become_follower(epoch(4), Some(1));
+        state.become_follower(epoch(2), Some(2));
         assert_eq!(*state.leadership().borrow(), Leadership { epoch: epoch(4), leader: None });
         state.end_session();
         assert_eq!(state.epoch(), epoch(4));

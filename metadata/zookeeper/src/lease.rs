@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 use zookeeper_client::{Client, Error};
 
-use crate::session::is_lost;
+use crate::session::is_connection_loss;
 
 /// A lease renewal, obtained from a response of the ensemble.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +45,10 @@ impl Timing {
 
 /// Renews the lease until the session ends. Calls `notify` with every renewal, and with `None` when
 /// the lease expires.
-pub(crate) async fn keep(client: &Client, mut notify: impl FnMut(Option<Renewal>)) -> Error {
+pub(crate) async fn keep_renewing(
+    client: &Client,
+    mut notify: impl FnMut(Option<Renewal>),
+) -> Error {
     let Timing { interval, lease } = Timing::of(client.session_timeout());
     let mut valid_until = None;
     loop {
@@ -92,7 +95,7 @@ async fn sync_with_retries(client: &Client, pause: Duration) -> Result<Instant, 
         // Renew the lease with `sync`, because it reaches the ZooKeeper leader and a ping does not.
         match client.sync("/").await {
             Ok(()) => return Ok(sent),
-            Err(error) if is_lost(&error) => sleep(pause).await,
+            Err(error) if is_connection_loss(&error) => sleep(pause).await,
             Err(error) => return Err(error),
         }
     }

@@ -7,9 +7,9 @@ use metadata::ClusterImage;
 use metadata::features::SECURITY;
 use zookeeper_client::{Client, Error, MultiReadResult, Stat};
 
-use crate::commit::{Cursor, WriteError, read_fences};
-use crate::session::{children, retried};
-use crate::znodes::assembly::{Assembled, Assembly};
+use crate::commit::{CommitCursor, WriteError, read_epoch_and_offset};
+use crate::session::{children, retry_on_connection_loss};
+use crate::znodes::assembly::{BuiltImage, ImageBuilder};
 use crate::znodes::json::{ReadError, format_at};
 use crate::znodes::{DIRECTORIES, OFFSET, SINGLE, Znode, access};
 
@@ -24,34 +24,35 @@ const LISTS_IN_FLIGHT: usize = 256;
 const TRIES_MAX: usize = 5;
 
 /// The metadata read from the znodes, as of one controller commit.
-pub(crate) struct Loaded {
-    pub(crate) cursor: Cursor,
-    pub(crate) tree: Assembled,
+pub(crate) struct LoadedMetadata {
+    pub(crate) cursor: CommitCursor,
+    pub(crate) tree: BuiltImage,
 }
 
 /// Reads all metadata znodes, and retries if a commit or a controller election happened during the
 /// read. Neither happens while the caller is the leader.
-pub(crate) async fn load(client: &Client) -> Result<Loaded, WriteError> {
+pub(crate) async fn load(client: &Client) -> Result<LoadedMetadata, WriteError> {
     for _ in 0..TRIES_MAX {
-        let before = read_fences(client).await?;
+        let before = read_epoch_and_offset(client).await?;
         let tree = read_tree(client).await?;
-        let (term, offset, version) = read_fences(client).await?;
+        let (term, offset, version) = read_epoch_and_offset(client).await?;
         if (before.0, before.2) == (term, version) {
             tracing::debug!("loaded the tree at offset {}", offset.offset);
             let format = offset.version.max(format_at(tree.image.level()));
-            let cursor = Cursor { offset: offset.offset, version, format, digest: offset.digest };
-            return Ok(Loaded { cursor, tree });
+            let cursor =
+                CommitCursor { offset: offset.offset, version, format, digest: offset.digest };
+            return Ok(LoadedMetadata { cursor, tree });
         }
     }
     Err(WriteError::Unknown("the znodes were modified during every attempt to read them".into()))
 }
 
-pub(crate) async fn read_tree(client: &Client) -> Result<Assembled, WriteError> {
-    let mut assembly = Assembly::default();
-    let offset = retried(|| client.check_stat(OFFSET)).await?;
+pub(crate) async fn read_tree(client: &Client) -> Result<BuiltImage, WriteError> {
+    let mut assembly = ImageBuilder::default();
+    let offset = retry_on_connection_loss(|| client.check_stat(OFFSET)).await?;
     let committed = offset.map_or(i64::MAX, |stat| stat.mzxid);
     let mut foreign = Vec::new();
-    let mut add = |assembly: &mut Assembly, read: Vec<(Znode, Vec<u8>, Stat)>| {
+    let mut add = |assembly: &mut ImageBuilder, read: Vec<(Znode, Vec<u8>, Stat)>| {
         for (znode, data, stat) in read {
             if stat.mzxid > committed {
                 foreign.push(format!("{} was written after the last commit", znode.path()));
@@ -64,11 +65,11 @@ pub(crate) async fn read_tree(client: &Client) -> Result<Assembled, WriteError> 
         znodes.into_iter().partition(|znode| matches!(znode, Znode::Topic(_)));
     let topics = read(client, topics, TOPICS_AT_ONCE).await?;
     add(&mut assembly, topics);
-    let states: Vec<Znode> = assembly.states().collect();
+    let states: Vec<Znode> = assembly.partition_state_znodes().collect();
     let rest = read(client, others.into_iter().chain(states).collect(), STATES_AT_ONCE).await?;
     add(&mut assembly, rest);
     if assembly.level() >= SECURITY {
-        add(&mut assembly, read_access_znodes(client).await?);
+        add(&mut assembly, read_security_znodes(client).await?);
     }
     let mut tree = assembly.finish()?;
     tree.findings.extend(foreign);
@@ -76,20 +77,20 @@ pub(crate) async fn read_tree(client: &Client) -> Result<Assembled, WriteError> 
 }
 
 /// Reads only the ACLs, credentials and quotas of a tree, regardless of its feature level.
-pub(crate) async fn read_access(client: &Client) -> Result<ClusterImage, WriteError> {
-    let mut assembly = Assembly::default();
-    for (znode, data, _) in read_access_znodes(client).await? {
+pub(crate) async fn read_security_metadata(client: &Client) -> Result<ClusterImage, WriteError> {
+    let mut assembly = ImageBuilder::default();
+    for (znode, data, _) in read_security_znodes(client).await? {
         assembly.add(znode, &data);
     }
     Ok(assembly.finish()?.image)
 }
 
-async fn read_access_znodes(client: &Client) -> Result<Vec<(Znode, Vec<u8>, Stat)>, WriteError> {
+async fn read_security_znodes(client: &Client) -> Result<Vec<(Znode, Vec<u8>, Stat)>, WriteError> {
     let (mut directories, mut znodes) = (access::directories(), Vec::new());
     while !directories.is_empty() {
         let lists = stream::iter(directories).map(|path| list_entities(client.clone(), path));
         let found: Vec<Znode> = lists.buffered(LISTS_IN_FLIGHT).try_concat().await?;
-        directories = found.iter().filter_map(access::subdirectory).collect();
+        directories = found.iter().filter_map(access::clients_directory).collect();
         znodes.extend(found);
     }
     read(client, znodes, TOPICS_AT_ONCE).await
@@ -105,8 +106,8 @@ async fn list_entities(client: Client, directory: String) -> Result<Vec<Znode>, 
 }
 
 /// Lists the znodes to read, except for partition states.
-async fn list(client: &Client, assembly: &mut Assembly) -> Result<Vec<Znode>, Error> {
-    let lists = retried(|| async {
+async fn list(client: &Client, assembly: &mut ImageBuilder) -> Result<Vec<Znode>, Error> {
+    let lists = retry_on_connection_loss(|| async {
         let lists: Vec<_> =
             DIRECTORIES.iter().map(|(path, _)| client.list_children(path)).collect();
         let mut listed = Vec::new();
@@ -122,7 +123,7 @@ async fn list(client: &Client, assembly: &mut Assembly) -> Result<Vec<Znode>, Er
     .await?;
     let mut znodes = SINGLE.to_vec();
     for (directory, names) in DIRECTORIES.into_iter().zip(lists) {
-        znodes.extend(names.iter().filter_map(|name| assembly.child(directory, name)));
+        znodes.extend(names.iter().filter_map(|name| assembly.parse_child(directory, name)));
     }
     Ok(znodes)
 }
@@ -146,7 +147,7 @@ async fn read_batch(
     client: Client,
     batch: Vec<Znode>,
 ) -> Result<Vec<(Znode, Vec<u8>, Stat)>, WriteError> {
-    let results = retried(|| {
+    let results = retry_on_connection_loss(|| {
         let mut reader = client.new_multi_reader();
         let added = batch.iter().try_for_each(|znode| reader.add_get_data(&znode.path()));
         let read = reader.commit();

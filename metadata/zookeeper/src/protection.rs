@@ -4,10 +4,10 @@
 use futures::{StreamExt, TryStreamExt, stream};
 use zookeeper_client::{Client, Error};
 
-use crate::access::Access;
+use crate::access::AclPolicy;
 use crate::commit::descendants;
 use crate::config::Ensemble;
-use crate::session::{children, retried};
+use crate::session::{children, retry_on_connection_loss};
 use crate::znodes::{BASE, CONTROLLER, CONTROLLER_EPOCH, PRODUCER_IDS};
 
 const REQUESTS_IN_FLIGHT: usize = 256;
@@ -60,8 +60,8 @@ pub(crate) async fn protect_root(root: &Client) -> Result<(), Error> {
 /// Replaces only the `world` entries of a znode's ACL, and keeps those of other identities. Returns
 /// whether the ACL changed.
 async fn protect(client: Client, path: String) -> Result<bool, Error> {
-    let wanted = Access::Protected.acls(&path);
-    let changed = retried(|| async {
+    let wanted = AclPolicy::Protected.acls(&path);
+    let changed = retry_on_connection_loss(|| async {
         let (mut acls, _) = client.get_acl(&path).await?;
         if acls.iter().all(|acl| acl.scheme() != "world" || wanted.contains(acl)) {
             return Ok(false);

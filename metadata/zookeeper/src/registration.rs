@@ -7,11 +7,13 @@ use futures::future::join_all;
 use metadata::{ClusterImage, Controller, ControllerId, Uuid};
 use zookeeper_client::{Client, Error};
 
-use crate::access::Access;
+use crate::access::AclPolicy;
 use crate::config::{Ensemble, OpenError, ZooKeeperConfig};
-use crate::inspection::{self, check_tree, check_usable, explain};
+use crate::inspection::{self, check_tree, check_usable, reject_if_permanent};
 use crate::protection::{protect_root, protect_tree};
-use crate::session::{SessionError, children, chrooted, claim, connect, read, retried};
+use crate::session::{
+    SessionError, children, chrooted, claim_ephemeral, connect, read, retry_on_connection_loss,
+};
 use crate::znodes::{
     BASE, BROKER_IDS, CONTROLLER_EPOCH, CONTROLLERS, FEATURE, JANUS, OFFSET, Znode, candidate_path,
     coordination, json,
@@ -40,7 +42,7 @@ pub(crate) struct TreeId(i64, i64);
 /// Starts a controller's ZooKeeper session. Dropping the client leaves the session open until it
 /// expires, as after a process crash. `term` is the highest controller epoch seen so far. `known`
 /// identifies the znode tree that the previous session saw, and is updated for the new session.
-pub(crate) async fn begin(
+pub(crate) async fn start_session(
     ensemble: &Ensemble,
     config: &ZooKeeperConfig,
     term: u64,
@@ -50,7 +52,7 @@ pub(crate) async fn begin(
         if !matches!(error, SessionError::Lost(_)) {
             ensemble.servers.split(',').for_each(resolver::forget);
         }
-        explain(error, config)
+        reject_if_permanent(error, config)
     })
 }
 
@@ -60,7 +62,7 @@ async fn register(
     term: u64,
     known: &mut Option<TreeId>,
 ) -> Result<Session, SessionError> {
-    let access = Access::of(&config.security);
+    let access = AclPolicy::of(&config.security);
     let root = connect(ensemble, &config.security).await?;
     let client = chrooted(root.clone(), ensemble)?;
     check_tree(&client, config).await?;
@@ -78,10 +80,10 @@ async fn register(
     }
     if !ensemble.chroot.is_empty() && read(&root, &ensemble.chroot).await?.is_none() {
         let options = access.persistent("/");
-        retried(|| root.mkdir(&ensemble.chroot, &options)).await?;
+        retry_on_connection_loss(|| root.mkdir(&ensemble.chroot, &options)).await?;
     }
-    retried(|| create_missing(&client, access, term)).await?;
-    if access == Access::Protected && (known.is_none() || replaced) {
+    retry_on_connection_loss(|| create_missing(&client, access, term)).await?;
+    if access == AclPolicy::Protected && (known.is_none() || replaced) {
         protect_tree(&client, ensemble).await?;
         if config.security.dedicated_connect.as_deref() == Some(&*config.connect) {
             protect_root(&root).await?;
@@ -90,7 +92,8 @@ async fn register(
     *known = tree_id(&client).await?;
     let path = candidate_path(config.controller_id);
     let registered =
-        claim(&client, access, &path, &coordination::candidate(&config.endpoint)).await?;
+        claim_ephemeral(&client, access, &path, &coordination::encode_candidate(&config.endpoint))
+            .await?;
     let bulk = chrooted(connect(ensemble, &config.security).await?, ensemble)?;
     if tree_id(&bulk).await? != *known {
         return Err(SessionError::WrongEnsemble(
@@ -103,14 +106,14 @@ async fn register(
 /// Periodically resolves `zookeeper.connect` again, because a stale DNS record may have connected
 /// `client` to the wrong ensemble. Returns when the address leads to an ensemble that is more
 /// likely to be this cluster's.
-pub(crate) async fn until_misdirected(
+pub(crate) async fn wait_until_wrong_ensemble(
     client: &Client,
     ensemble: &Ensemble,
     config: &ZooKeeperConfig,
 ) {
     loop {
         tokio::time::sleep(RECHECK_INTERVAL).await;
-        let Ok(current) = Affinity::of(client, config).await else { continue };
+        let Ok(current) = EnsembleMatchRank::of(client, config).await else { continue };
         if current.lists_controller && current.has_brokers {
             return std::future::pending().await;
         }
@@ -118,7 +121,9 @@ pub(crate) async fn until_misdirected(
             ensemble.servers.split(',').for_each(resolver::forget);
             let other = chrooted(inspection::connect(config).await?.0, ensemble)?;
             let is_other = tree_id(&other).await? != tree_id(client).await?;
-            Ok::<_, SessionError>(is_other && Affinity::of(&other, config).await? > current)
+            Ok::<_, SessionError>(
+                is_other && EnsembleMatchRank::of(&other, config).await? > current,
+            )
         };
         if probe.await.unwrap_or(false) {
             return;
@@ -129,14 +134,14 @@ pub(crate) async fn until_misdirected(
 /// Ranks how likely an ensemble's znodes are to belong to this controller's cluster. Fields are
 /// compared in order, so the strongest evidence comes first.
 #[derive(PartialEq, PartialOrd)]
-struct Affinity {
+struct EnsembleMatchRank {
     /// Whether a controller with this directory id is registered in the ensemble. If so, this
     /// controller has previously verified that the ensemble belongs to its cluster.
     lists_controller: bool,
     has_brokers: bool,
 }
 
-impl Affinity {
+impl EnsembleMatchRank {
     async fn of(client: &Client, config: &ZooKeeperConfig) -> Result<Self, Error> {
         let registered = registration(client, config.controller_id).await?;
         Ok(Self {
@@ -152,8 +157,8 @@ async fn registration(client: &Client, id: ControllerId) -> Result<Option<Contro
 }
 
 async fn tree_id(client: &Client) -> Result<Option<TreeId>, Error> {
-    retried(|| client.sync("/")).await?;
-    let stat = retried(|| client.check_stat(JANUS)).await?;
+    retry_on_connection_loss(|| client.sync("/")).await?;
+    let stat = retry_on_connection_loss(|| client.check_stat(JANUS)).await?;
     Ok(stat.map(|stat| TreeId(stat.czxid, stat.ctime)))
 }
 
@@ -188,11 +193,11 @@ async fn check_membership(
 
 /// Creates the missing base znodes. Checks for them first, because even a rejected create costs a
 /// ZooKeeper transaction.
-async fn create_missing(client: &Client, access: Access, term: u64) -> Result<(), Error> {
+async fn create_missing(client: &Client, access: AclPolicy, term: u64) -> Result<(), Error> {
     let base = BASE.into_iter().map(|path| match path {
-        JANUS => (path, coordination::format(json::FORMAT_VERSION)),
-        OFFSET => (path, coordination::offset(json::FORMAT_VERSION, 0, Uuid::nil(), None)),
-        FEATURE => (path, json::features(&ClusterImage::default())),
+        JANUS => (path, coordination::encode_format(json::FORMAT_VERSION)),
+        OFFSET => (path, coordination::encode_offset(json::FORMAT_VERSION, 0, Uuid::nil(), None)),
+        FEATURE => (path, json::encode_features(&ClusterImage::default())),
         _ => (path, Vec::new()),
     });
     let base: Vec<_> = base.chain([(CONTROLLER_EPOCH, term.to_string().into_bytes())]).collect();

@@ -2,7 +2,7 @@
 
 use zookeeper_client::{Client, Error};
 
-use crate::access::{self, Access, Security};
+use crate::access::{self, AclPolicy, Security};
 use crate::config::{Ensemble, OpenError};
 
 /// Why a session cannot be used.
@@ -20,8 +20,7 @@ pub(crate) enum SessionError {
     WrongEnsemble(String),
 }
 
-/// Waits until the session has ended.
-pub(crate) async fn ended(client: &Client) -> Error {
+pub(crate) async fn wait_until_ended(client: &Client) -> Error {
     let mut states = client.state_watcher();
     let mut state = states.peek_state();
     while !state.is_terminated() {
@@ -56,16 +55,21 @@ pub(crate) fn chrooted(root: Client, ensemble: &Ensemble) -> Result<Client, Open
 
 /// Creates an ephemeral znode for this session, replacing one left by an earlier session. Returns
 /// the zxid of its creation.
-pub(crate) async fn claim(
+pub(crate) async fn claim_ephemeral(
     client: &Client,
-    access: Access,
+    access: AclPolicy,
     path: &str,
     data: &[u8],
 ) -> Result<i64, Error> {
-    retried(|| try_claim(client, access, path, data)).await
+    retry_on_connection_loss(|| try_claim_ephemeral(client, access, path, data)).await
 }
 
-async fn try_claim(client: &Client, access: Access, path: &str, data: &[u8]) -> Result<i64, Error> {
+async fn try_claim_ephemeral(
+    client: &Client,
+    access: AclPolicy,
+    path: &str,
+    data: &[u8],
+) -> Result<i64, Error> {
     loop {
         let found = client.check_stat(path).await?;
         let mut writer = client.new_multi_writer();
@@ -88,18 +92,18 @@ async fn try_claim(client: &Client, access: Access, path: &str, data: &[u8]) -> 
 
 /// Whether the connection broke before the response arrived. The client library then reconnects,
 /// and the next request waits for that. It reports a connection timeout as `Error::Custom`.
-pub(crate) fn is_lost(error: &Error) -> bool {
+pub(crate) fn is_connection_loss(error: &Error) -> bool {
     matches!(error, Error::ConnectionLoss | Error::Custom(_))
 }
 
 /// Retries an operation after each connection loss, until the session ends.
-pub(crate) async fn retried<T, F>(operation: impl Fn() -> F) -> Result<T, Error>
+pub(crate) async fn retry_on_connection_loss<T, F>(operation: impl Fn() -> F) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Error>>,
 {
     loop {
         match operation().await {
-            Err(error) if is_lost(&error) => {}
+            Err(error) if is_connection_loss(&error) => {}
             other => return other,
         }
     }
@@ -107,7 +111,7 @@ where
 
 /// The value of a znode, if it exists.
 pub(crate) async fn read(client: &Client, path: &str) -> Result<Option<Vec<u8>>, Error> {
-    match retried(|| client.get_data(path)).await {
+    match retry_on_connection_loss(|| client.get_data(path)).await {
         Ok((data, _)) => Ok(Some(data)),
         Err(Error::NoNode) => Ok(None),
         Err(error) => Err(error),
@@ -116,7 +120,7 @@ pub(crate) async fn read(client: &Client, path: &str) -> Result<Option<Vec<u8>>,
 
 /// The sorted names of a znode's children. Empty if the znode does not exist.
 pub(crate) async fn children(client: &Client, path: &str) -> Result<Vec<String>, Error> {
-    let mut names = match retried(|| client.list_children(path)).await {
+    let mut names = match retry_on_connection_loss(|| client.list_children(path)).await {
         Err(Error::NoNode) => Vec::new(),
         other => other?,
     };

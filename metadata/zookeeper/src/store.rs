@@ -20,14 +20,14 @@ use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::commit::{self, Cursor, WriteError};
+use crate::commit::{self, CommitCursor, WriteError};
 use crate::config::{Ensemble, OpenError, ZooKeeperConfig};
 use crate::credentials::UnprotectedCredentials;
 use crate::election::{Election, Request};
 use crate::leadership::{ElectionState, Term};
-use crate::load::{self, Loaded};
+use crate::load::{self, LoadedMetadata};
 use crate::znodes::Znode;
-use crate::znodes::plan::{self, CHANGES_BYTES_MAX, Change, Limits, Step, TooLarge};
+use crate::znodes::plan::{self, CHANGES_BYTES_MAX, Change, Limits, TooLarge, Transaction};
 
 /// A transaction whose outcome is still unknown after this time is abandoned.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -72,28 +72,28 @@ pub struct ZooKeeperStore {
 #[derive(Default)]
 struct Cache {
     /// The metadata in the znodes as of this controller's last load or commit.
-    tree: Option<Tree>,
+    tree: Option<CachedTree>,
     /// A write whose outcome is unknown, so that the cached `tree` may be outdated.
-    unsettled: Option<Unsettled>,
+    unsettled: Option<UnresolvedCommit>,
     /// The number of session lease expiries at the time of the last metadata load. A higher count
     /// later shows that the lease has expired since.
     lapses: u64,
 }
 
-struct Unsettled {
+struct UnresolvedCommit {
     epoch: ControllerEpoch,
     /// The commit's unique token, and the metadata image that results if ZooKeeper applied the
     /// commit.
     commit: Option<(Uuid, ClusterImage)>,
 }
 
-struct Tree {
+struct CachedTree {
     epoch: ControllerEpoch,
-    cursor: Cursor,
+    cursor: CommitCursor,
     image: ClusterImage,
 }
 
-impl Tree {
+impl CachedTree {
     /// Whether the metadata image matches the checksum stored with the last commit, if there is
     /// one. A mismatch means that another ZooKeeper client edited the znodes.
     fn is_intact(&self) -> bool {
@@ -143,7 +143,7 @@ pub enum TransferError {
 
 /// Checks that an ensemble can hold the image, given the limit of 1 MiB per znode. Takes about a
 /// second for a large cluster.
-pub fn fits(image: &ClusterImage) -> Result<(), TooLarge> {
+pub fn check_image_fits(image: &ClusterImage) -> Result<(), TooLarge> {
     let limits = Limits { chroot: "", bytes_max: CHANGES_BYTES_MAX };
     plan::find_oversized(image, limits).map_or(Ok(()), Err)
 }
@@ -158,10 +158,10 @@ impl ZooKeeperStore {
     /// The future is boxed so that the client library is compiled here, once, and not again in
     /// every program that opens a store.
     pub fn open(config: ZooKeeperConfig) -> BoxFuture<'static, Result<Self, OpenError>> {
-        Self::join(config).boxed()
+        Self::join_election(config).boxed()
     }
 
-    async fn join(config: ZooKeeperConfig) -> Result<Self, OpenError> {
+    async fn join_election(config: ZooKeeperConfig) -> Result<Self, OpenError> {
         let ensemble =
             Ensemble::new(&config.connect, &config.server_address_map, config.session_timeout_ms)?;
         let config = Arc::new(config);
@@ -196,8 +196,8 @@ impl ZooKeeperStore {
 
     /// The brokers that hold an ephemeral znode in `/brokers/ids`. The set keeps its last value
     /// while the ensemble is unreachable.
-    pub fn live(&self) -> watch::Receiver<BTreeSet<BrokerId>> {
-        self.state.live()
+    pub fn live_brokers(&self) -> watch::Receiver<BTreeSet<BrokerId>> {
+        self.state.live_brokers()
     }
 
     /// The last `ModeRecord` that this controller has seen. It says which ZooKeeper ensemble or
@@ -211,7 +211,7 @@ impl ZooKeeperStore {
         let no_session = || CommitError::Unavailable("there is no session with ZooKeeper".into());
         let client = self.state.client().ok_or_else(no_session)?;
         let loaded = load::load(&client).await;
-        let Loaded { cursor, tree } =
+        let LoadedMetadata { cursor, tree } =
             loaded.map_err(|error| CommitError::Unavailable(error.to_string()))?;
         Ok((Position { epoch: self.state.epoch(), offset: cursor.offset }, tree.image))
     }
@@ -288,15 +288,16 @@ impl ZooKeeperStore {
         term: &Term,
         cache: &mut Cache,
     ) -> Result<(Offset, ClusterImage), CommitError> {
-        let lapses = self.state.lapses();
-        let is_intact = cache.tree.as_ref().is_some_and(Tree::is_intact);
-        if cache.lapses == lapses || !is_intact || !self.recall(term, cache).await? {
+        let lapses = self.state.lease_expiry_count();
+        let is_intact = cache.tree.as_ref().is_some_and(CachedTree::is_intact);
+        if cache.lapses == lapses || !is_intact || !self.try_reuse_cache(term, cache).await? {
             self.read_in_term(term, cache).await?;
             self.adopt_from_kafka(term, cache).await?;
         }
         cache.lapses = lapses;
         let tree = cache.tree.as_ref().expect("it has just been read or recalled");
-        let edited = || ConflictKind::Edited.because("another client changed or deleted znodes");
+        let edited =
+            || ConflictKind::Edited.with_detail("another client changed or deleted znodes");
         self.state.set_conflict((!tree.is_intact()).then(edited));
         self.committed.store(tree.cursor.offset, Ordering::Relaxed);
         Ok((tree.cursor.offset, tree.image.clone()))
@@ -306,11 +307,11 @@ impl ZooKeeperStore {
     /// could. This is safe if the controller epoch is unchanged, because no other controller can
     /// have written. It avoids rereading all znodes, which may take so long that the lease expires
     /// again.
-    async fn recall(&self, term: &Term, cache: &mut Cache) -> Result<bool, CommitError> {
+    async fn try_reuse_cache(&self, term: &Term, cache: &mut Cache) -> Result<bool, CommitError> {
         let Some(tree) = cache.tree.as_ref().filter(|tree| tree.epoch == term.epoch) else {
             return Ok(false);
         };
-        let (cursor, last) = self.while_leading(term, commit::settle(term)).await?;
+        let (cursor, last) = self.while_leading(term, commit::fence_in_flight_writes(term)).await?;
         let image = match cache.unsettled.take().and_then(|it| it.commit) {
             _ if cursor.offset == tree.cursor.offset => tree.image.clone(),
             Some((token, image)) if token == last && cursor.offset == tree.cursor.offset + 1 => {
@@ -318,23 +319,23 @@ impl ZooKeeperStore {
             }
             _ => return Ok(false),
         };
-        cache.tree = Some(Tree { epoch: term.epoch, cursor, image });
+        cache.tree = Some(CachedTree { epoch: term.epoch, cursor, image });
         Ok(true)
     }
 
     async fn read_in_term(&self, term: &Term, cache: &mut Cache) -> Result<(), CommitError> {
         cache.tree = None;
         if cache.unsettled.as_ref().is_some_and(|it| it.epoch == term.epoch) {
-            self.while_leading(term, commit::settle(term)).await?;
+            self.while_leading(term, commit::fence_in_flight_writes(term)).await?;
         }
-        let Loaded { mut cursor, tree } =
+        let LoadedMetadata { mut cursor, tree } =
             self.while_leading(term, load::load(&term.client)).await?;
         cache.unsettled = None;
-        report(&tree.findings);
+        log_external_changes(&tree.findings);
         for name in &tree.leftovers {
             cursor = self.delete_leftovers(term, cursor, name, cache).await?;
         }
-        cache.tree = Some(Tree { epoch: term.epoch, cursor, image: tree.image });
+        cache.tree = Some(CachedTree { epoch: term.epoch, cursor, image: tree.image });
         Ok(())
     }
 
@@ -343,12 +344,13 @@ impl ZooKeeperStore {
     /// metadata, so no broker ever runs without those features.
     async fn adopt_from_kafka(&self, term: &Term, cache: &mut Cache) -> Result<(), CommitError> {
         let is_unused =
-            |it: &Tree| it.image.feature_levels.is_none() && it.image.controllers.is_empty();
+            |it: &CachedTree| it.image.feature_levels.is_none() && it.image.controllers.is_empty();
         if !self.config.may_adopt() || !cache.tree.as_ref().is_some_and(is_unused) {
             return Ok(());
         }
         let tree = cache.tree.take();
-        let inherited = self.while_leading(term, load::read_access(&term.client)).await?.records();
+        let inherited =
+            self.while_leading(term, load::read_security_metadata(&term.client)).await?.records();
         let has_topics = tree.as_ref().is_some_and(|it| !it.image.topics.is_empty());
         cache.tree = tree;
         if has_topics || !inherited.is_empty() {
@@ -368,17 +370,17 @@ impl ZooKeeperStore {
     async fn delete_leftovers(
         &self,
         term: &Term,
-        mut cursor: Cursor,
+        mut cursor: CommitCursor,
         name: &Arc<str>,
         cache: &mut Cache,
-    ) -> Result<Cursor, CommitError> {
+    ) -> Result<CommitCursor, CommitError> {
         let path = Znode::Topic(name.clone()).path();
         tracing::info!("Removing the remaining znodes of deleted topic {name}");
         let mut paths = vec![path.clone()];
         let below = commit::descendants(&term.client, &path).await;
         paths.extend(below.map_err(|error| CommitError::Unavailable(error.to_string()))?);
         let changes = paths.into_iter().rev().map(|path| Change::Delete { path }).collect();
-        cache.unsettled = Some(Unsettled { epoch: term.epoch, commit: None });
+        cache.unsettled = Some(UnresolvedCommit { epoch: term.epoch, commit: None });
         for changes in plan::chunks(changes, self.limits()) {
             let write = commit::write(term, cursor, Uuid::new_v4(), changes);
             cursor = self.while_leading(term, write).await?;
@@ -398,7 +400,7 @@ impl ZooKeeperStore {
             self.load_in_term(term, cache).await?;
         }
         let tree = cache.tree.as_ref().expect("it has just been loaded");
-        switch::check(tree.image.mode.as_deref(), term.epoch, records)?;
+        switch::check_commit(tree.image.mode.as_deref(), term.epoch, records)?;
         let is_credential =
             |it: &Record| matches!(it, Record::UserCredential(it) if it.credential.is_some());
         if !self.config.allow_credentials && records.iter().any(is_credential) {
@@ -408,7 +410,7 @@ impl ZooKeeperStore {
         if tree.image.level() < SECURITY
             && let Some(last) = records.iter().position(raises)
         {
-            let inherited = match timed(load::read_access(&term.client)).await {
+            let inherited = match with_timeout(load::read_security_metadata(&term.client)).await {
                 Ok(image) => image.records(),
                 Err(WriteError::Edited(reason)) => return Err(CommitError::Refused(reason)),
                 Err(error) => return Err(CommitError::Unavailable(error.to_string())),
@@ -449,12 +451,13 @@ impl ZooKeeperStore {
             .map_err(|error| CommitError::Refused(error.to_string()))?;
         let count = steps.len();
         tracing::debug!("{} records take {count} transactions", records.len());
-        for (done, Step { changes, mut image }) in steps.into_iter().enumerate() {
+        for (done, Transaction { changes, mut image }) in steps.into_iter().enumerate() {
             inherited.iter().filter(|_| done + 1 == count).for_each(|record| image.apply(record));
             let (epoch, token) = (term.epoch, Uuid::new_v4());
-            cache.unsettled = Some(Unsettled { epoch, commit: Some((token, image.clone())) });
+            cache.unsettled =
+                Some(UnresolvedCommit { epoch, commit: Some((token, image.clone())) });
             cursor.digest = (image.level() >= DATA_SAFETY).then(|| digest(&image));
-            let write = timed(commit::write(term, cursor, token, changes));
+            let write = with_timeout(commit::write(term, cursor, token, changes));
             cursor = match self.while_leading(term, write).await {
                 Ok(cursor) => cursor,
                 // Part of the batch is already written, so return `Unavailable` (outcome unknown).
@@ -470,7 +473,7 @@ impl ZooKeeperStore {
                     return Err(error);
                 }
             };
-            cache.tree = Some(Tree { epoch, cursor, image });
+            cache.tree = Some(CachedTree { epoch, cursor, image });
             cache.unsettled = None;
         }
         // Clear any reported conflict about znodes that another client edited, because this write
@@ -490,7 +493,7 @@ impl ZooKeeperStore {
         let done = tokio::select! {
             biased;
             done = &mut work => done,
-            () = self.state.deposed(self.config.controller_id, term.epoch) => {
+            () = self.state.wait_until_deposed(self.config.controller_id, term.epoch) => {
                 let lost = || WriteError::Unknown("leadership was lost".into());
                 timeout(DEPOSED_GRACE, work).await.unwrap_or_else(|_| Err(lost()))
             }
@@ -512,7 +515,7 @@ impl ZooKeeperStore {
                     }
                     WriteError::Unknown(reason) => CommitError::Unavailable(reason),
                     WriteError::Edited(reason) => {
-                        self.state.set_conflict(Some(ConflictKind::Edited.because(&reason)));
+                        self.state.set_conflict(Some(ConflictKind::Edited.with_detail(&reason)));
                         CommitError::Unavailable(reason)
                     }
                 })
@@ -527,7 +530,7 @@ impl ZooKeeperStore {
         let Some(client) = self.state.client() else {
             return unavailable("there is no session with ZooKeeper".into());
         };
-        match timed(commit::read_fences(&client)).await {
+        match with_timeout(commit::read_epoch_and_offset(&client)).await {
             Ok((term, ..)) => {
                 let current = ControllerEpoch { generation: self.config.generation, term };
                 let current = current.max(self.state.epoch());
@@ -591,14 +594,16 @@ impl MetadataStore for ZooKeeperStore {
     }
 }
 
-async fn timed<T>(work: impl Future<Output = Result<T, WriteError>>) -> Result<T, WriteError> {
+async fn with_timeout<T>(
+    work: impl Future<Output = Result<T, WriteError>>,
+) -> Result<T, WriteError> {
     let late =
         || WriteError::Unknown(format!("ZooKeeper did not respond within {WRITE_TIMEOUT:?}"));
     timeout(WRITE_TIMEOUT, work).await.unwrap_or_else(|_| Err(late()))
 }
 
 /// Logs the modifications that other clients made to the tree.
-fn report(findings: &[String]) {
+fn log_external_changes(findings: &[String]) {
     for finding in findings.iter().take(FINDINGS_MAX) {
         tracing::warn!("External modification in ZooKeeper: {finding}");
     }

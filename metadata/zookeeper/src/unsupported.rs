@@ -16,28 +16,28 @@ const READS_IN_FLIGHT: usize = 256;
 
 /// A kind of unsupported metadata: its name in `janus.zookeeper.ignored.metadata`, and its
 /// description for error messages.
-type Kind = (&'static str, &'static str);
+type UnsupportedKind = (&'static str, &'static str);
 
-const ACLS: Kind = ("acls", "ACLs");
-const CREDENTIALS: Kind = ("scram-credentials", "SCRAM credentials");
-const QUOTAS: Kind = ("quotas", "client quotas");
-const TOKENS: Kind = ("delegation-tokens", "delegation tokens");
-const DELETIONS: Kind = ("topic-deletions", "pending topic deletions");
-const REASSIGNMENTS: Kind = ("reassignments", "a pending partition reassignment");
-const MIGRATION: Kind = ("kraft-migration", "a migration to KRaft");
-const TIERED: Kind = ("tiered-storage", "topics with tiered storage");
+const ACLS: UnsupportedKind = ("acls", "ACLs");
+const CREDENTIALS: UnsupportedKind = ("scram-credentials", "SCRAM credentials");
+const QUOTAS: UnsupportedKind = ("quotas", "client quotas");
+const TOKENS: UnsupportedKind = ("delegation-tokens", "delegation tokens");
+const DELETIONS: UnsupportedKind = ("topic-deletions", "pending topic deletions");
+const REASSIGNMENTS: UnsupportedKind = ("reassignments", "a pending partition reassignment");
+const MIGRATION: UnsupportedKind = ("kraft-migration", "a migration to KRaft");
+const TIERED: UnsupportedKind = ("tiered-storage", "topics with tiered storage");
 /// The kinds of Kafka metadata that `janus.version` 3 supports.
-pub(crate) const ACCESS: [Kind; 3] = [ACLS, CREDENTIALS, QUOTAS];
+pub(crate) const ACCESS: [UnsupportedKind; 3] = [ACLS, CREDENTIALS, QUOTAS];
 
 /// Where to look for each kind of unsupported Kafka metadata: the root znode, and the depth of an
 /// actual entry (slashes in its path). Kafka creates the parents even when there are no entries.
-const ENTRIES: [(Kind, &str, usize); 4] = [
+const ENTRIES: [(UnsupportedKind, &str, usize); 4] = [
     (ACLS, "/kafka-acl", 3),
     (ACLS, "/kafka-acl-extended", 4),
     (TOKENS, "/delegation_token/tokens", 3),
     (DELETIONS, "/admin/delete_topics", 3),
 ];
-const MARKERS: [(Kind, &str); 2] =
+const MARKERS: [(UnsupportedKind, &str); 2] =
     [(REASSIGNMENTS, "/admin/reassign_partitions"), (MIGRATION, "/migration")];
 
 /// Fails if Apache Kafka is running on these znodes, or if they hold unsupported metadata that
@@ -105,7 +105,7 @@ pub(crate) async fn kafka_session(client: &Client) -> Result<Option<String>, Err
 }
 
 /// One example path for each kind of unsupported metadata in the ensemble.
-pub(crate) async fn find(client: &Client) -> Result<BTreeMap<Kind, String>, Error> {
+pub(crate) async fn find(client: &Client) -> Result<BTreeMap<UnsupportedKind, String>, Error> {
     let mut found = BTreeMap::new();
     let janus = read(client, JANUS).await?;
     let supports_access = has_security_format(janus.as_deref());
@@ -175,7 +175,7 @@ async fn read_config(
     Ok((path, values))
 }
 
-fn classify(path: &str, key: &str, value: &str) -> Option<Kind> {
+fn classify(path: &str, key: &str, value: &str) -> Option<UnsupportedKind> {
     if path.starts_with("/config/topics/") {
         return (key == "remote.storage.enable" && value.eq_ignore_ascii_case("true"))
             .then_some(TIERED);

@@ -12,7 +12,7 @@ use sha2::Sha256;
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
 
-pub use crate::secret::{Proof, Secret, SecretError};
+pub use crate::secret::{Secret, SecretError, SecretHandle};
 
 /// The gRPC header that carries the authentication token.
 pub const TOKEN_HEADER: &str = "janus-token";
@@ -36,7 +36,7 @@ impl Role {
     }
 }
 
-/// The authenticated sender of a request. A [`Guard`] with a secret adds it to the extensions of
+/// The authenticated sender of a request. A [`AuthGuard`] with a secret adds it to the extensions of
 /// every request that it accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Peer {
@@ -45,27 +45,27 @@ pub struct Peer {
     pub node_id: i32,
 }
 
-/// Whether a connection has made an authenticated call. A server keeps one `Admission` per
-/// connection, and passes it to the [`Guard`] in the request extensions.
+/// Whether a connection has made an authenticated call. A server keeps one `ConnectionAuth` per
+/// connection, and passes it to the [`AuthGuard`] in the request extensions.
 #[derive(Clone, Debug, Default)]
-pub struct Admission(Arc<Mutex<Admitted>>);
+pub struct ConnectionAuth(Arc<Mutex<AuthState>>);
 
 #[derive(Debug, Default)]
-enum Admitted {
+enum AuthState {
     #[default]
     No,
     WithoutSecret,
-    With(Proof),
+    With(SecretHandle),
 }
 
-impl Admission {
+impl ConnectionAuth {
     /// Whether the connection is authenticated. Becomes false when a rotation removes the cluster
     /// secret that the peer authenticated with.
-    pub fn is_given(&self) -> bool {
+    pub fn is_authenticated(&self) -> bool {
         match &*locks::lock(&self.0) {
-            Admitted::No => false,
-            Admitted::WithoutSecret => true,
-            Admitted::With(proof) => !proof.is_retired(),
+            AuthState::No => false,
+            AuthState::WithoutSecret => true,
+            AuthState::With(proof) => !proof.is_rotated_out(),
         }
     }
 }
@@ -124,19 +124,19 @@ impl Interceptor for Credentials {
 /// The server side of authentication: accepts only cluster members. If no secret is configured, it
 /// accepts all callers.
 #[derive(Clone, Debug)]
-pub struct Guard {
+pub struct AuthGuard {
     secret: Option<Secret>,
     cluster_id: Arc<str>,
     only: Option<Role>,
 }
 
-impl Guard {
+impl AuthGuard {
     pub fn new(secret: Option<Secret>, cluster_id: &str) -> Self {
         Self { secret, cluster_id: cluster_id.into(), only: None }
     }
 
     /// Restricts this guard to callers with `role`.
-    pub fn only(mut self, role: Role) -> Self {
+    pub fn restrict_to(mut self, role: Role) -> Self {
         self.only = Some(role);
         self
     }
@@ -144,9 +144,9 @@ impl Guard {
     /// Verifies a broker's token, and returns the broker id and a handle to the secret that signed
     /// the token. If no secret is required, a token without a valid signature is accepted, with
     /// `None` as the handle.
-    pub fn verify_broker(&self, token: &str) -> Option<(i32, Option<Proof>)> {
+    pub fn verify_broker(&self, token: &str) -> Option<(i32, Option<SecretHandle>)> {
         if let Some((peer, proof)) =
-            self.secret.as_ref().and_then(|secret| self.check(secret, token))
+            self.secret.as_ref().and_then(|secret| self.verify_token(secret, token))
         {
             return (peer.role == Role::Broker).then_some((peer.node_id, Some(proof)));
         }
@@ -154,7 +154,7 @@ impl Guard {
         self.secret.as_ref().is_none_or(|secret| !secret.is_required).then_some((id, None))
     }
 
-    fn check(&self, secret: &Secret, token: &str) -> Option<(Peer, Proof)> {
+    fn verify_token(&self, secret: &Secret, token: &str) -> Option<(Peer, SecretHandle)> {
         let mut parts = token.split(':');
         let (role, node_id, sent) = (parts.next()?, parts.next()?, unhex(parts.next()?)?);
         let role = [Role::Broker, Role::Controller, Role::Tool]
@@ -167,23 +167,23 @@ impl Guard {
     }
 }
 
-impl Interceptor for Guard {
+impl Interceptor for AuthGuard {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        let admitted = self.admit(&mut request)?;
-        if let Some(Admission(given)) = request.extensions().get() {
+        let admitted = self.authenticate(&mut request)?;
+        if let Some(ConnectionAuth(given)) = request.extensions().get() {
             *locks::lock(given) = admitted;
         }
         Ok(request)
     }
 }
 
-impl Guard {
+impl AuthGuard {
     /// Authenticates a request. Rejects an invalid token, and adds the [`Peer`] of a valid token to
     /// the request's extensions.
-    fn admit(&self, request: &mut Request<()>) -> Result<Admitted, Status> {
+    fn authenticate(&self, request: &mut Request<()>) -> Result<AuthState, Status> {
         let has_token = request.metadata().contains_key(TOKEN_HEADER);
         let Some(secret) = self.secret.as_ref().filter(|it| it.is_required || has_token) else {
-            return Ok(Admitted::WithoutSecret);
+            return Ok(AuthState::WithoutSecret);
         };
         let token = request.metadata().get(TOKEN_HEADER).ok_or_else(|| {
             Status::unauthenticated(
@@ -192,7 +192,7 @@ impl Guard {
             )
         })?;
         let (peer, proof) =
-            token.to_str().ok().and_then(|token| self.check(secret, token)).ok_or_else(|| {
+            token.to_str().ok().and_then(|token| self.verify_token(secret, token)).ok_or_else(|| {
                 Status::unauthenticated(format!(
                     "the token is not valid for cluster {}: it was made with a different secret or for a different \
                      cluster",
@@ -206,7 +206,7 @@ impl Guard {
             )));
         }
         request.extensions_mut().insert(peer);
-        Ok(Admitted::With(proof))
+        Ok(AuthState::With(proof))
     }
 }
 
@@ -236,28 +236,40 @@ mod tests {
         Secret::new(text.as_bytes()).unwrap()
     }
 
-    fn pass(credentials: Credentials, guard: Guard) -> Result<Option<Peer>, tonic::Code> {
+    fn call_through_guard(
+        credentials: Credentials,
+        guard: AuthGuard,
+    ) -> Result<Option<Peer>, tonic::Code> {
         let request = credentials.clone().call(Request::new(())).unwrap();
         let request = guard.clone().call(request).map_err(|status| status.code())?;
         Ok(request.extensions().get::<Peer>().copied())
     }
 
     #[test]
-    fn only_the_secret_of_the_same_cluster_opens() {
+    fn only_a_token_signed_with_the_secret_of_the_same_cluster_is_accepted() {
         let ours = secret("0123456789abcdef");
-        let guard = Guard::new(Some(ours.clone()), "cluster-a");
+        let guard = AuthGuard::new(Some(ours.clone()), "cluster-a");
         let broker =
             |secret: &Secret, cluster| Credentials::new(Some(secret), cluster, Role::Broker, 7);
         let seven = Peer { role: Role::Broker, node_id: 7 };
-        assert_eq!(pass(broker(&ours, "cluster-a"), guard.clone()), Ok(Some(seven)));
+        assert_eq!(call_through_guard(broker(&ours, "cluster-a"), guard.clone()), Ok(Some(seven)));
 
         let refused = Err(tonic::Code::Unauthenticated);
-        assert_eq!(pass(broker(&ours, "cluster-b"), guard.clone()), refused);
-        assert_eq!(pass(broker(&secret("fedcba9876543210"), "cluster-a"), guard.clone()), refused);
-        assert_eq!(pass(Credentials::none(), guard.clone()), refused);
-        let raft = guard.only(Role::Controller);
-        assert_eq!(pass(broker(&ours, "cluster-a"), raft), Err(tonic::Code::PermissionDenied));
-        assert_eq!(pass(Credentials::none(), Guard::new(None, "cluster-a")), Ok(None));
+        assert_eq!(call_through_guard(broker(&ours, "cluster-b"), guard.clone()), refused);
+        assert_eq!(
+            call_through_guard(broker(&secret("fedcba9876543210"), "cluster-a"), guard.clone()),
+            refused
+        );
+        assert_eq!(call_through_guard(Credentials::none(), guard.clone()), refused);
+        let raft = guard.restrict_to(Role::Controller);
+        assert_eq!(
+            call_through_guard(broker(&ours, "cluster-a"), raft),
+            Err(tonic::Code::PermissionDenied)
+        );
+        assert_eq!(
+            call_through_guard(Credentials::none(), AuthGuard::new(None, "cluster-a")),
+            Ok(None)
+        );
     }
 
     #[test]
@@ -272,15 +284,15 @@ mod tests {
     #[test]
     fn a_token_cannot_be_altered() {
         let ours = secret("0123456789abcdef");
-        let guard = Guard::new(Some(ours.clone()), "cluster");
+        let guard = AuthGuard::new(Some(ours.clone()), "cluster");
         let token = Credentials::new(Some(&ours), "cluster", Role::Broker, 7).token().unwrap();
         let token = token.as_str();
-        assert!(guard.check(&ours, token).is_some());
-        assert!(guard.check(&ours, &token.replace(":7:", ":8:")).is_none());
-        assert!(guard.check(&ours, &token.replace("broker", "controller")).is_none());
-        assert!(guard.check(&ours, &format!("{token}:")).is_none());
-        assert!(guard.check(&ours, &token[..token.len() - 1]).is_none());
-        assert!(guard.check(&ours, "").is_none());
+        assert!(guard.verify_token(&ours, token).is_some());
+        assert!(guard.verify_token(&ours, &token.replace(":7:", ":8:")).is_none());
+        assert!(guard.verify_token(&ours, &token.replace("broker", "controller")).is_none());
+        assert!(guard.verify_token(&ours, &format!("{token}:")).is_none());
+        assert!(guard.verify_token(&ours, &token[..token.len() - 1]).is_none());
+        assert!(guard.verify_token(&ours, "").is_none());
     }
 
     #[test]
@@ -290,7 +302,7 @@ mod tests {
         let (old, new) = ("the old cluster secret", "the new cluster secret");
         std::fs::write(&path, old).unwrap();
         let rotating = Secret::read(&path).unwrap();
-        let guard = Guard::new(Some(rotating.clone()), "c");
+        let guard = AuthGuard::new(Some(rotating.clone()), "c");
         let token =
             |secret: &Secret| Credentials::new(Some(secret), "c", Role::Broker, 7).token().unwrap();
         let proof = |text| guard.verify_broker(&token(&secret(text))).and_then(|(_, proof)| proof);
@@ -303,11 +315,11 @@ mod tests {
             std::fs::write(&secondary, second).unwrap();
             assert!(rotating.reload(&path).unwrap());
             assert_eq!(token(&rotating), token(&secret(first)));
-            assert!(proof(old).is_some() && proof(new).is_some() && !connection.is_retired());
+            assert!(proof(old).is_some() && proof(new).is_some() && !connection.is_rotated_out());
         }
         std::fs::remove_file(secondary).unwrap();
         assert!(rotating.reload(&path).unwrap());
-        assert!(proof(old).is_none() && connection.is_retired());
+        assert!(proof(old).is_none() && connection.is_rotated_out());
     }
 
     #[test]
@@ -319,7 +331,7 @@ mod tests {
         };
         let admits = |server: &Secret, client: &Secret| {
             let client = Credentials::new(Some(client), "c", Role::Tool, -1);
-            pass(client, Guard::new(Some(server.clone()), "c")).is_ok()
+            call_through_guard(client, AuthGuard::new(Some(server.clone()), "c")).is_ok()
         };
         for text in ["0123456789abcdef\n", "0123456789\nabcdef\n"] {
             let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
@@ -349,14 +361,14 @@ mod tests {
     #[test]
     fn only_an_optional_secret_admits_peers_without_a_token() {
         let ours = secret("0123456789abcdef");
-        assert!(Guard::new(Some(ours.clone()), "c").verify_broker("broker:7:").is_none());
-        let guard = Guard::new(Some(ours.optional()), "c");
+        assert!(AuthGuard::new(Some(ours.clone()), "c").verify_broker("broker:7:").is_none());
+        let guard = AuthGuard::new(Some(ours.optional()), "c");
         assert!(matches!(guard.verify_broker("broker:7:"), Some((7, None))));
-        assert_eq!(pass(Credentials::none(), guard), Ok(None));
+        assert_eq!(call_through_guard(Credentials::none(), guard), Ok(None));
     }
 
     #[test]
-    fn a_short_secret_is_refused() {
+    fn a_short_secret_is_rejected() {
         assert!(Secret::new(b" 123456789012345 \n").is_none());
         assert!(Secret::new(b" 1234567890123456 \n").is_some());
     }

@@ -29,7 +29,7 @@ pub enum ConnectError {
     #[error("'{endpoint}' is not HOST:PORT: {source}")]
     Address { endpoint: String, source: tonic::transport::Error },
     /// The controller is unreachable. Try another one, or retry later.
-    #[error("cannot connect to {endpoint}: {}", innermost(.source))]
+    #[error("cannot connect to {endpoint}: {}", root_cause(.source))]
     Unreachable { endpoint: String, source: tonic::transport::Error },
 }
 
@@ -97,7 +97,7 @@ impl Service<Uri> for Connector {
 }
 
 /// Returns the root cause of an error, because tonic itself reports only "transport error".
-fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
+fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
     let mut last = error;
     while let Some(source) = last.source() {
         last = source;

@@ -30,7 +30,7 @@ pub struct Tls {
 impl DescribeQuorumReply {
     /// Returns an error message with advice if any server has rejected the metadata store, for
     /// example because the server's data belongs to another cluster.
-    pub fn store_problem(&self) -> Option<String> {
+    pub fn store_rejection_message(&self) -> Option<String> {
         if let Some(conflict) = &self.store_conflict {
             return Some(conflict.message.clone());
         }

@@ -40,10 +40,10 @@ pub enum SecretError {
 /// Identifies the secret that a peer authenticated with, so that its connection can be closed once
 /// that secret is rotated out.
 #[derive(Clone, Debug)]
-pub struct Proof(Weak<[u8]>);
+pub struct SecretHandle(Weak<[u8]>);
 
-impl Proof {
-    pub fn is_retired(&self) -> bool {
+impl SecretHandle {
+    pub fn is_rotated_out(&self) -> bool {
         self.0.strong_count() == 0
     }
 }
@@ -56,7 +56,7 @@ impl Secret {
 
     /// Creates a secret from these bytes, or returns `None` if they are too short.
     pub fn new(bytes: &[u8]) -> Option<Self> {
-        key(bytes).map(|key| Self::from_keys(vec![key]))
+        parse_key(bytes).map(|key| Self::from_keys(vec![key]))
     }
 
     fn from_keys(keys: Vec<Key>) -> Self {
@@ -75,7 +75,7 @@ impl Secret {
         let mut keys = locks::write(&self.keys);
         let changed = *keys != next;
         // Keep the existing `Arc` of an unchanged key. Authenticated connections hold a weak
-        // reference to their key (`Proof`), and would be closed if it were dropped.
+        // reference to their key (`SecretHandle`), and would be closed if it were dropped.
         *keys = next
             .iter()
             .map(|new| keys.iter().find(|old| *old == new).unwrap_or(new).clone())
@@ -87,8 +87,8 @@ impl Secret {
         self.keys()[0].clone()
     }
 
-    pub(crate) fn find(&self, matches: impl Fn(&[u8]) -> bool) -> Option<Proof> {
-        self.keys().iter().find(|key| matches(key)).map(|key| Proof(Arc::downgrade(key)))
+    pub(crate) fn find(&self, matches: impl Fn(&[u8]) -> bool) -> Option<SecretHandle> {
+        self.keys().iter().find(|key| matches(key)).map(|key| SecretHandle(Arc::downgrade(key)))
     }
 
     fn keys(&self) -> RwLockReadGuard<'_, Vec<Key>> {
@@ -113,7 +113,7 @@ fn read_keys(path: &Path) -> Result<Vec<Key>, SecretError> {
     // Read the primary secret file after `FILE.next`. In the opposite order, renaming `FILE.next`
     // to `FILE` between the two reads would make both miss the new secret.
     keys.insert(0, read_key(path)?);
-    for copy in keys.iter().flat_map(|key| saved_copies(key)).collect::<Vec<_>>() {
+    for copy in keys.iter().flat_map(|key| encoding_variants(key)).collect::<Vec<_>>() {
         if !keys.contains(&copy) {
             keys.push(copy);
         }
@@ -123,7 +123,7 @@ fn read_keys(path: &Path) -> Result<Vec<Key>, SecretError> {
 
 /// The variants of a text secret as an editor or a shell may save it, with other encodings and line
 /// endings. Empty for a binary secret.
-fn saved_copies(original: &[u8]) -> Vec<Key> {
+fn encoding_variants(original: &[u8]) -> Vec<Key> {
     // Trimming ASCII white space from a UTF-16BE file removes only one byte of its final two-byte
     // newline. Ignore the leftover byte when decoding.
     let is_cut = original.starts_with(&[0xfe, 0xff]) && original.len() % 2 == 1;
@@ -143,7 +143,7 @@ fn saved_copies(original: &[u8]) -> Vec<Key> {
             files.extend([plain.into_bytes(), marked.into_bytes()].into_iter().chain(utf16));
         }
     }
-    files.iter().filter_map(|file| key(file)).collect()
+    files.iter().filter_map(|file| parse_key(file)).collect()
 }
 
 fn read_key(path: &Path) -> Result<Key, SecretError> {
@@ -152,9 +152,9 @@ fn read_key(path: &Path) -> Result<Key, SecretError> {
     if std::fs::metadata(path).map_err(unreadable)?.len() > SECRET_BYTES_MAX {
         return Err(SecretError::Length(name));
     }
-    key(&std::fs::read(path).map_err(unreadable)?).ok_or(SecretError::Length(name))
+    parse_key(&std::fs::read(path).map_err(unreadable)?).ok_or(SecretError::Length(name))
 }
 
-fn key(bytes: &[u8]) -> Option<Key> {
+fn parse_key(bytes: &[u8]) -> Option<Key> {
     Some(bytes.trim_ascii()).filter(|it| it.len() >= SECRET_BYTES_MIN).map(Key::from)
 }

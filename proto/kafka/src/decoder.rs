@@ -158,37 +158,37 @@ impl Decoder {
 
     /// Reads a signed byte.
     pub fn i8(&mut self) -> Result<i8> {
-        self.fixed().map(i8::from_be_bytes)
+        self.read_fixed().map(i8::from_be_bytes)
     }
 
     /// Reads a big-endian INT16.
     pub fn i16(&mut self) -> Result<i16> {
-        self.fixed().map(i16::from_be_bytes)
+        self.read_fixed().map(i16::from_be_bytes)
     }
 
     /// Reads a big-endian UINT16.
     pub fn u16(&mut self) -> Result<u16> {
-        self.fixed().map(u16::from_be_bytes)
+        self.read_fixed().map(u16::from_be_bytes)
     }
 
     /// Reads a big-endian INT32.
     pub fn i32(&mut self) -> Result<i32> {
-        self.fixed().map(i32::from_be_bytes)
+        self.read_fixed().map(i32::from_be_bytes)
     }
 
     /// Reads a big-endian INT64.
     pub fn i64(&mut self) -> Result<i64> {
-        self.fixed().map(i64::from_be_bytes)
+        self.read_fixed().map(i64::from_be_bytes)
     }
 
     /// Reads a big-endian IEEE 754 double.
     pub fn f64(&mut self) -> Result<f64> {
-        self.fixed().map(f64::from_be_bytes)
+        self.read_fixed().map(f64::from_be_bytes)
     }
 
     /// Reads a 16-byte UUID.
     pub fn uuid(&mut self) -> Result<Uuid> {
-        self.fixed().map(Uuid::from_bytes)
+        self.read_fixed().map(Uuid::from_bytes)
     }
 
     /// Reads an unsigned varint of at most five bytes.
@@ -215,13 +215,13 @@ impl Decoder {
     /// Reads a non-null string. Malformed UTF-8 is replaced by U+FFFD, as in Kafka.
     pub fn string(&mut self, flexible: bool) -> Result<Str> {
         let at = self.position;
-        self.nullable_string(flexible)?.ok_or(null_at(at))
+        self.nullable_string(flexible)?.ok_or(unexpected_null_at(at))
     }
 
     /// Reads a length-prefixed string, or `None` if it is null.
     pub fn nullable_string(&mut self, flexible: bool) -> Result<Option<Str>> {
         let length = if flexible { self.compact_length()? } else { i64::from(self.i16()?) };
-        let Some(length) = self.length(length)? else { return Ok(None) };
+        let Some(length) = self.check_length(length)? else { return Ok(None) };
         // As in Kafka, limit compact strings to the 32767 bytes of non-compact ones.
         if length > i16::MAX as usize {
             return Err(self.error(DecodeReason::InvalidLength(length as i64)));
@@ -232,7 +232,7 @@ impl Decoder {
             return Ok(Some(string));
         }
         // Budget for the worst case, in which each byte becomes a three-byte U+FFFD.
-        self.charge(3 * bytes.len())?;
+        self.charge_memory(3 * bytes.len())?;
         self.count_elements(3 * length / STRING_BYTES_PER_ELEMENT)?;
         Ok(Some(Str::from(String::from_utf8_lossy(&bytes).into_owned())))
     }
@@ -240,7 +240,7 @@ impl Decoder {
     /// Reads a non-null byte field.
     pub fn bytes(&mut self, flexible: bool) -> Result<Bytes> {
         let at = self.position;
-        self.nullable_bytes(flexible)?.ok_or(null_at(at))
+        self.nullable_bytes(flexible)?.ok_or(unexpected_null_at(at))
     }
 
     /// Reads a length-prefixed byte field, or `None` if it is null.
@@ -270,7 +270,8 @@ impl Decoder {
         element: fn(&mut Self, i16) -> Result<T>,
     ) -> Result<Vec<T>> {
         let at = self.position;
-        self.nullable_array(flexible, version, element_size_min, element)?.ok_or(null_at(at))
+        self.nullable_array(flexible, version, element_size_min, element)?
+            .ok_or(unexpected_null_at(at))
     }
 
     /// Reads a nullable array, whose elements take at least `element_size_min` bytes each.
@@ -282,9 +283,9 @@ impl Decoder {
         element: fn(&mut Self, i16) -> Result<T>,
     ) -> Result<Option<Vec<T>>> {
         let Some(count) = self.collection_length(flexible)? else { return Ok(None) };
-        self.need(count.saturating_mul(element_size_min))?;
+        self.ensure_remaining(count.saturating_mul(element_size_min))?;
         self.count_elements(count)?;
-        self.charge(count.saturating_mul(size_of::<T>()))?;
+        self.charge_memory(count.saturating_mul(size_of::<T>()))?;
         let mut elements = Vec::with_capacity(count);
         for _ in 0..count {
             elements.push(element(self, version)?);
@@ -293,14 +294,14 @@ impl Decoder {
     }
 
     /// Reads the marker byte of a nullable struct, and returns whether the struct is present.
-    pub fn present(&mut self) -> Result<bool> {
+    pub fn is_struct_present(&mut self) -> Result<bool> {
         Ok(self.i8()? >= 0)
     }
 
     /// The number of tagged fields that follow; each takes two bytes or more.
     pub fn tag_count(&mut self) -> Result<u32> {
         let count = self.unsigned_varint()?;
-        self.need((count as usize).saturating_mul(2))?;
+        self.ensure_remaining((count as usize).saturating_mul(2))?;
         self.count_elements(count as usize)?;
         Ok(count)
     }
@@ -309,7 +310,7 @@ impl Decoder {
     pub fn begin_tag(&mut self) -> Result<Tag> {
         let number = self.unsigned_varint()?;
         let size = self.unsigned_varint()? as usize;
-        self.need(size)?;
+        self.ensure_remaining(size)?;
         let outer_end = self.end;
         self.end = self.position + size;
         Ok(Tag { number, outer_end })
@@ -344,35 +345,35 @@ impl Decoder {
     /// Reads the length of an array or byte field. Returns `None` if the field is null.
     fn collection_length(&mut self, flexible: bool) -> Result<Option<usize>> {
         let length = if flexible { self.compact_length()? } else { i64::from(self.i32()?) };
-        self.length(length)
+        self.check_length(length)
     }
 
     fn compact_length(&mut self) -> Result<i64> {
         Ok(i64::from(self.unsigned_varint()?) - 1)
     }
 
-    fn length(&self, length: i64) -> Result<Option<usize>> {
+    fn check_length(&self, length: i64) -> Result<Option<usize>> {
         match usize::try_from(length) {
-            Ok(length) => self.need(length).map(|()| Some(length)),
+            Ok(length) => self.ensure_remaining(length).map(|()| Some(length)),
             Err(_) if length == -1 => Ok(None),
             Err(_) => Err(self.error(DecodeReason::InvalidLength(length))),
         }
     }
 
     fn take(&mut self, length: usize) -> Result<Bytes> {
-        self.need(length)?;
+        self.ensure_remaining(length)?;
         let bytes = self.frame.slice(self.position..self.position + length);
         self.position += length;
         Ok(bytes)
     }
 
-    fn fixed<const N: usize>(&mut self) -> Result<[u8; N]> {
+    fn read_fixed<const N: usize>(&mut self) -> Result<[u8; N]> {
         match self.frame[self.position..self.end].first_chunk() {
             Some(bytes) => {
                 self.position += N;
                 Ok(*bytes)
             }
-            None => Err(self.truncated(N)),
+            None => Err(self.truncated_error(N)),
         }
     }
 
@@ -386,17 +387,17 @@ impl Decoder {
             }
         }
         Err(if self.remaining() < length_max {
-            self.truncated(self.remaining() + 1)
+            self.truncated_error(self.remaining() + 1)
         } else {
             self.error(DecodeReason::VarintTooLong(length_max))
         })
     }
 
-    fn need(&self, wanted: usize) -> Result<()> {
-        if wanted > self.remaining() { Err(self.truncated(wanted)) } else { Ok(()) }
+    fn ensure_remaining(&self, wanted: usize) -> Result<()> {
+        if wanted > self.remaining() { Err(self.truncated_error(wanted)) } else { Ok(()) }
     }
 
-    fn charge(&mut self, heap: usize) -> Result<()> {
+    fn charge_memory(&mut self, heap: usize) -> Result<()> {
         match self.heap_left.checked_sub(heap) {
             Some(left) => {
                 self.heap_left = left;
@@ -407,11 +408,11 @@ impl Decoder {
     }
 
     #[cold]
-    fn truncated(&self, wanted: usize) -> DecodeError {
+    fn truncated_error(&self, wanted: usize) -> DecodeError {
         self.error(DecodeReason::Truncated { wanted, remaining: self.remaining() })
     }
 }
 
-fn null_at(position: usize) -> DecodeError {
+fn unexpected_null_at(position: usize) -> DecodeError {
     DecodeError { position, reason: DecodeReason::UnexpectedNull }
 }

@@ -256,7 +256,7 @@ impl Encoder {
     }
 
     /// Writes the marker byte that tells whether a nullable struct is present.
-    pub fn present(&mut self, present: bool) {
+    pub fn presence_marker(&mut self, present: bool) {
         self.i8(if present { 1 } else { -1 });
     }
 

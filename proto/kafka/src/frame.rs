@@ -16,10 +16,10 @@ pub fn encode_request<R: Request>(
 ) -> Result<Chunks, EncodeError> {
     let api_key = api_key_of::<R>();
     let header = RequestHeader { api_key, api_version, correlation_id, client_id };
-    let mut e = start();
+    let mut e = start_frame();
     header.encode(&mut e)?;
     request.encode(&mut e, api_version)?;
-    finish(e)
+    finish_frame(e)
 }
 
 /// Encodes a response as a frame, including the length prefix.
@@ -28,13 +28,13 @@ pub fn encode_response<M: Message>(
     response: &M,
     api_version: i16,
 ) -> Result<Chunks, EncodeError> {
-    let mut e = start();
+    let mut e = start_frame();
     e.i32(correlation_id);
     if response_header_version(api_key_of::<M>(), api_version) >= 1 {
         e.no_tags();
     }
     response.encode(&mut e, api_version)?;
-    finish(e)
+    finish_frame(e)
 }
 
 /// Decodes a response frame, given without its length prefix. As in Kafka, trailing bytes are
@@ -60,13 +60,13 @@ fn api_key_of<M: Message>() -> ApiKey {
     ApiKey::try_from(M::API_KEY).expect("the schemas are those of known APIs")
 }
 
-fn start() -> Encoder {
+fn start_frame() -> Encoder {
     let mut e = Encoder::new();
     e.i32(0);
     e
 }
 
-fn finish(mut e: Encoder) -> Result<Chunks, EncodeError> {
+fn finish_frame(mut e: Encoder) -> Result<Chunks, EncodeError> {
     let length = e.len() - size_of::<i32>();
     e.set_length_prefix(i32::try_from(length).map_err(|_| EncodeError::TooLong(length))?);
     Ok(e.finish())

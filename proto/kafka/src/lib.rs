@@ -42,4 +42,6 @@ pub use frame::{decode_response, encode_request, encode_response};
 pub use header::{RequestHeader, response_header_version};
 pub use message::{Data, Message, Request};
 pub use offsets_key::OffsetsKey;
-pub use served::{SERVED, Served, api_versions_response, find_served, unsupported_api_versions};
+pub use served::{
+    SERVED, SupportedApi, api_versions_response, find_supported_api, unsupported_api_versions,
+};

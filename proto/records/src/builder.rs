@@ -7,7 +7,7 @@ use crate::header::{
     NO_PARTITION_LEADER_EPOCH, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE, NO_TIMESTAMP,
     TIMESTAMP_TYPE_BIT, TRANSACTIONAL_BIT, write_crc,
 };
-use crate::record::{length, read_varint, read_varlong};
+use crate::record::{check_length, read_varint, read_varlong};
 use crate::{BatchError, BatchHeader, Codec, Record, TimestampType, compress, decompress};
 
 /// Collects records and encodes them as one batch. Set the public fields as needed, push records in
@@ -69,7 +69,7 @@ impl BatchBuilder {
 
     /// Starts a batch with the offsets, epoch, producer, sequence and codec of `header`, to hold a
     /// subset of that batch's records.
-    pub fn like(header: &BatchHeader) -> Result<Self, BatchError> {
+    pub fn from_header(header: &BatchHeader) -> Result<Self, BatchError> {
         Ok(Self {
             last_offset: Some(header.last_offset()),
             partition_leader_epoch: header.partition_leader_epoch,
@@ -199,7 +199,7 @@ pub fn rewrite(batch: &Bytes, codec: Codec, limit_bytes: usize) -> Result<Bytes,
     let mut records = BytesMut::with_capacity(source.len());
     let mut prefix = BytesMut::new();
     for offset_delta in 0..header.records_count {
-        let length = length(read_varint(&mut source)?, &source, "record")?;
+        let length = check_length(read_varint(&mut source)?, &source, "record")?;
         let mut body = source.split_to(length);
         prefix.clear();
         prefix

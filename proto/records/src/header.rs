@@ -108,18 +108,18 @@ impl BatchHeader {
             return Err(BatchError::Incomplete { at: 0, needs: HEADER_BYTES, has: bytes.len() });
         }
         let header = Self {
-            base_offset: i64::from_be_bytes(array(bytes, 0)),
-            batch_length: i32::from_be_bytes(array(bytes, 8)),
-            partition_leader_epoch: i32::from_be_bytes(array(bytes, 12)),
-            crc: u32::from_be_bytes(array(bytes, CRC_AT)),
-            attributes: i16::from_be_bytes(array(bytes, ATTRIBUTES_AT)),
-            last_offset_delta: i32::from_be_bytes(array(bytes, 23)),
-            base_timestamp: i64::from_be_bytes(array(bytes, 27)),
-            max_timestamp: i64::from_be_bytes(array(bytes, MAX_TIMESTAMP_AT)),
-            producer_id: i64::from_be_bytes(array(bytes, 43)),
-            producer_epoch: i16::from_be_bytes(array(bytes, 51)),
-            base_sequence: i32::from_be_bytes(array(bytes, 53)),
-            records_count: i32::from_be_bytes(array(bytes, 57)),
+            base_offset: i64::from_be_bytes(array_at(bytes, 0)),
+            batch_length: i32::from_be_bytes(array_at(bytes, 8)),
+            partition_leader_epoch: i32::from_be_bytes(array_at(bytes, 12)),
+            crc: u32::from_be_bytes(array_at(bytes, CRC_AT)),
+            attributes: i16::from_be_bytes(array_at(bytes, ATTRIBUTES_AT)),
+            last_offset_delta: i32::from_be_bytes(array_at(bytes, 23)),
+            base_timestamp: i64::from_be_bytes(array_at(bytes, 27)),
+            max_timestamp: i64::from_be_bytes(array_at(bytes, MAX_TIMESTAMP_AT)),
+            producer_id: i64::from_be_bytes(array_at(bytes, 43)),
+            producer_epoch: i16::from_be_bytes(array_at(bytes, 51)),
+            base_sequence: i32::from_be_bytes(array_at(bytes, 53)),
+            records_count: i32::from_be_bytes(array_at(bytes, 57)),
         };
         if header.batch_length < (HEADER_BYTES - LOG_OVERHEAD_BYTES) as i32 {
             let length = header.batch_length;
@@ -304,14 +304,14 @@ pub fn set_partition_leader_epoch(batch: &mut [u8], leader_epoch: i32) {
 
 /// Sets the log append time of a single batch, and recomputes its CRC.
 pub fn set_log_append_time(batch: &mut [u8], log_append_time_ms: i64) {
-    let attributes = i16::from_be_bytes(array(batch, ATTRIBUTES_AT)) | TIMESTAMP_TYPE_BIT;
+    let attributes = i16::from_be_bytes(array_at(batch, ATTRIBUTES_AT)) | TIMESTAMP_TYPE_BIT;
     batch[ATTRIBUTES_AT..ATTRIBUTES_AT + 2].copy_from_slice(&attributes.to_be_bytes());
     set_max_timestamp(batch, log_append_time_ms);
 }
 
 /// Reads the max timestamp from the header of a batch.
 pub fn max_timestamp(batch: &[u8]) -> i64 {
-    i64::from_be_bytes(array(batch, MAX_TIMESTAMP_AT))
+    i64::from_be_bytes(array_at(batch, MAX_TIMESTAMP_AT))
 }
 
 /// Sets the max timestamp of a single batch, and recomputes its CRC.
@@ -325,6 +325,6 @@ pub(crate) fn write_crc(batch: &mut [u8]) {
     batch[CRC_AT..ATTRIBUTES_AT].copy_from_slice(&crc.to_be_bytes());
 }
 
-fn array<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
+fn array_at<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     bytes[at..at + N].try_into().expect("a slice of N bytes is an array of N bytes")
 }

@@ -35,7 +35,7 @@ impl LegacyHeader {
 
     /// Whether the header's CRC matches the whole `message`. This tells a real v0 or v1 message
     /// from a v2 batch whose magic byte is corrupt.
-    pub fn matches(&self, message: &[u8]) -> bool {
+    pub fn crc_matches(&self, message: &[u8]) -> bool {
         let covered = message.get(Self::BYTES - 1..self.size_bytes);
         covered.is_some_and(|it| checksum(CrcAlgorithm::Crc32IsoHdlc, it) as u32 == self.crc)
     }

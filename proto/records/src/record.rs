@@ -45,7 +45,7 @@ impl RecordIter {
     }
 
     fn read(&mut self) -> Result<Record, BatchError> {
-        let length = length(read_varint(&mut self.rest)?, &self.rest, "record")?;
+        let length = check_length(read_varint(&mut self.rest)?, &self.rest, "record")?;
         let mut body = self.rest.split_to(length);
         if !body.has_remaining() {
             return Err(corrupt("an empty record"));
@@ -145,13 +145,13 @@ fn read_nullable(body: &mut Bytes, what: &str) -> Result<Option<Bytes>, BatchErr
     match read_varint(body)? {
         ..0 => Ok(None),
         declared => {
-            let length = length(declared, body, what)?;
+            let length = check_length(declared, body, what)?;
             Ok(Some(body.split_to(length)))
         }
     }
 }
 
-pub(crate) fn length(declared: i32, rest: &Bytes, what: &str) -> Result<usize, BatchError> {
+pub(crate) fn check_length(declared: i32, rest: &Bytes, what: &str) -> Result<usize, BatchError> {
     usize::try_from(declared).ok().filter(|length| *length <= rest.len()).ok_or_else(|| {
         BatchError::Corrupt(format!("a {what} of {declared} bytes, {} are left", rest.len()))
     })

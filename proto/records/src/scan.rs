@@ -56,7 +56,7 @@ fn scan(
         let mut rest = chunk;
         while reader.index < header.records_count
             && let Some((record, after)) =
-                ordinary_record(rest, reader.index, header.base_timestamp)
+                parse_record_fast(rest, reader.index, header.base_timestamp)
         {
             visit(record);
             (rest, reader.index) = (after, reader.index + 1);
@@ -78,7 +78,7 @@ fn scan(
 /// Returns `None` if the record is incomplete, is invalid or has a long varint; [`Reader`] then
 /// parses it and reports any error.
 #[inline(always)]
-fn ordinary_record(
+fn parse_record_fast(
     mut bytes: &[u8],
     index: i32,
     base_timestamp: i64,
@@ -130,14 +130,14 @@ struct Reader<R> {
 impl<R: BufRead> Reader<R> {
     fn record(&mut self, base_timestamp: i64) -> io::Result<RecordSummary> {
         self.remaining = usize::MAX;
-        self.remaining = self.count("has a negative size")?;
+        self.remaining = self.read_count("has a negative size")?;
         let _attributes = self.byte()?;
-        let timestamp = base_timestamp.wrapping_add(self.zigzag(64)?);
-        let offset_delta = self.zigzag(32)? as i32;
+        let timestamp = base_timestamp.wrapping_add(self.read_zigzag(64)?);
+        let offset_delta = self.read_zigzag(32)? as i32;
         let has_key = self.skip_nullable()?;
         self.skip_nullable()?;
-        for _ in 0..self.count("has a negative number of headers")? {
-            let key_bytes = self.count("has a header without a key")?;
+        for _ in 0..self.read_count("has a negative number of headers")? {
+            let key_bytes = self.read_count("has a header without a key")?;
             self.skip(key_bytes)?;
             self.skip_nullable()?;
         }
@@ -147,22 +147,22 @@ impl<R: BufRead> Reader<R> {
         Ok(RecordSummary { index: self.index, offset_delta, timestamp, has_key })
     }
 
-    fn count(&mut self, if_negative: &str) -> io::Result<usize> {
-        usize::try_from(self.zigzag(32)?).map_err(|_| invalid(self.index, if_negative))
+    fn read_count(&mut self, if_negative: &str) -> io::Result<usize> {
+        usize::try_from(self.read_zigzag(32)?).map_err(|_| invalid(self.index, if_negative))
     }
 
     /// Skips a nullable, length-prefixed field. Returns false if it is null.
     fn skip_nullable(&mut self) -> io::Result<bool> {
-        match usize::try_from(self.zigzag(32)?) {
+        match usize::try_from(self.read_zigzag(32)?) {
             Ok(length) => self.skip(length).map(|()| true),
             Err(_) => Ok(false),
         }
     }
 
     fn skip(&mut self, mut length: usize) -> io::Result<()> {
-        self.claim(length)?;
+        self.charge_record_bytes(length)?;
         while length > 0 {
-            let step = self.chunk()?.len().min(length);
+            let step = self.peek_chunk()?.len().min(length);
             self.source.consume(step);
             length -= step;
         }
@@ -171,7 +171,7 @@ impl<R: BufRead> Reader<R> {
 
     /// Reads a varint of at most `bits` bits.
     #[inline]
-    fn zigzag(&mut self, bits: u32) -> io::Result<i64> {
+    fn read_zigzag(&mut self, bits: u32) -> io::Result<i64> {
         let (mut value, mut shift) = (0, 0);
         loop {
             let byte = self.byte()?;
@@ -188,14 +188,14 @@ impl<R: BufRead> Reader<R> {
 
     #[inline]
     fn byte(&mut self) -> io::Result<u8> {
-        self.claim(1)?;
-        let byte = self.chunk()?[0];
+        self.charge_record_bytes(1)?;
+        let byte = self.peek_chunk()?[0];
         self.source.consume(1);
         Ok(byte)
     }
 
     #[inline]
-    fn claim(&mut self, length: usize) -> io::Result<()> {
+    fn charge_record_bytes(&mut self, length: usize) -> io::Result<()> {
         let remaining = self.remaining.checked_sub(length);
         self.remaining =
             remaining.ok_or_else(|| invalid(self.index, "exceeds its declared size"))?;
@@ -203,7 +203,7 @@ impl<R: BufRead> Reader<R> {
     }
 
     #[inline]
-    fn chunk(&mut self) -> io::Result<&[u8]> {
+    fn peek_chunk(&mut self) -> io::Result<&[u8]> {
         match self.source.fill_buf()? {
             [] => Err(invalid(self.index, "is missing or truncated")),
             chunk => Ok(chunk),
@@ -225,13 +225,13 @@ mod tests {
         // A valid encoded record with a two-byte timestamp delta, a key, a value, and one header
         // whose value is null.
         let valid = [24, 0, 0x81, 1, 0, 2, b'k', 2, b'v', 2, 2, b'h', 1, 0, 0];
-        assert!(ordinary_record(&valid, 0, 7).is_some());
+        assert!(parse_record_fast(&valid, 0, 7).is_some());
         for (at, byte) in (0..valid.len()).flat_map(|at| (0..=255).map(move |it| (at, it))) {
             let mut bytes = valid;
             bytes[at] = byte;
             let mut reader = Reader { source: &bytes[..], index: 0, remaining: 0 };
             let expected = reader.record(7).ok().map(|it| (it, reader.source));
-            assert_eq!(ordinary_record(&bytes, 0, 7), expected, "{bytes:?}");
+            assert_eq!(parse_record_fast(&bytes, 0, 7), expected, "{bytes:?}");
         }
     }
 }

@@ -19,11 +19,11 @@ const CHUNK_BYTES: usize = 128 << 10;
 const RETAINED_BYTES_MAX: usize = 9 << 20;
 
 thread_local! {
-    static CONTEXTS: Cell<Option<Box<Contexts>>> = const { Cell::new(None) };
+    static CONTEXTS: Cell<Option<Box<DecompressionContexts>>> = const { Cell::new(None) };
 }
 
 #[derive(Default)]
-struct Contexts {
+struct DecompressionContexts {
     buffer: Vec<u8>,
     gzip: Option<GzDecoder<Cursor<Bytes>>>,
     zstd: Option<DCtx<'static>>,
@@ -69,7 +69,7 @@ pub(crate) fn with_stream<T>(
     })
 }
 
-impl Contexts {
+impl DecompressionContexts {
     fn open<'a>(
         &'a mut self,
         codec: Codec,
@@ -118,11 +118,15 @@ impl Contexts {
 impl Decoder<'_> {
     /// Decompresses the next block to the start of `buffer`. Returns its length, which may be 0, or
     /// `None` at the end of the stream.
-    fn step(&mut self, buffer: &mut Vec<u8>, limit_bytes: usize) -> io::Result<Option<usize>> {
+    fn decompress_block(
+        &mut self,
+        buffer: &mut Vec<u8>,
+        limit_bytes: usize,
+    ) -> io::Result<Option<usize>> {
         match self {
             Self::Finished | Self::Uncompressed([]) | Self::Snappy { rest: [], .. } => Ok(None),
-            Self::Uncompressed(rest) => rest.read(sized(buffer, CHUNK_BYTES)).map(Some),
-            Self::Gzip(gzip) => match gzip.read(sized(buffer, CHUNK_BYTES))? {
+            Self::Uncompressed(rest) => rest.read(slice_of_length(buffer, CHUNK_BYTES)).map(Some),
+            Self::Gzip(gzip) => match gzip.read(slice_of_length(buffer, CHUNK_BYTES))? {
                 0 if gzip.get_ref().has_remaining() => {
                     let next_member = std::mem::take(gzip.get_mut());
                     gzip.reset(next_member);
@@ -140,10 +144,12 @@ impl Decoder<'_> {
                 if size > limit_bytes {
                     return Err(io::ErrorKind::QuotaExceeded.into());
                 }
-                Ok(Some(snap::raw::Decoder::new().decompress(block, sized(buffer, size))?))
+                Ok(Some(
+                    snap::raw::Decoder::new().decompress(block, slice_of_length(buffer, size))?,
+                ))
             }
             Self::Lz4(frame) => {
-                let length = frame.read_block(sized(buffer, frame.block_bytes_max))?;
+                let length = frame.read_block(slice_of_length(buffer, frame.block_bytes_max))?;
                 Ok((length > 0).then_some(length))
             }
             Self::Zstd { context, input, in_frame } => {
@@ -151,7 +157,7 @@ impl Decoder<'_> {
                 if is_drained && !*in_frame {
                     return Ok(None);
                 }
-                let mut output = OutBuffer::around(sized(buffer, CHUNK_BYTES));
+                let mut output = OutBuffer::around(slice_of_length(buffer, CHUNK_BYTES));
                 *in_frame = context.decompress_stream(&mut output, input).map_err(zstd_error)? > 0;
                 if is_drained && *in_frame && output.pos() == 0 {
                     return Err(io::ErrorKind::UnexpectedEof.into());
@@ -166,7 +172,8 @@ impl Stream<'_> {
     #[inline(never)]
     fn refill(&mut self) -> io::Result<()> {
         while self.start == self.end {
-            let Some(length) = self.decoder.step(self.buffer, *self.budget_bytes)? else {
+            let Some(length) = self.decoder.decompress_block(self.buffer, *self.budget_bytes)?
+            else {
                 self.decoder = Decoder::Finished;
                 break;
             };
@@ -201,7 +208,7 @@ impl Read for Stream<'_> {
     }
 }
 
-fn sized(buffer: &mut Vec<u8>, length: usize) -> &mut [u8] {
+fn slice_of_length(buffer: &mut Vec<u8>, length: usize) -> &mut [u8] {
     if buffer.len() < length {
         *buffer = vec![0; length];
     }

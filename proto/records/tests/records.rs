@@ -33,7 +33,7 @@ fn read(batch: &Bytes) -> Result<Vec<Record>, BatchError> {
     RecordIter::new(batch, LIMIT_BYTES)?.collect()
 }
 
-fn simple(codec: Codec) -> Bytes {
+fn simple_batch(codec: Codec) -> Bytes {
     let mut builder = BatchBuilder::new(0);
     builder.compression = codec;
     builder.push_next(5, Some(b"key"), Some(b"value"));
@@ -45,7 +45,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(100))]
 
     #[test]
-    fn records_come_back_with_gaps_and_duplicate_headers(
+    fn records_round_trip_with_offset_gaps_and_duplicate_headers(
         base_offset in 0i64..1_000_000_000_000,
         records in vec(record(), 1..20),
         codec in codec(),
@@ -72,7 +72,7 @@ proptest! {
     }
 
     #[test]
-    fn the_crc_is_that_of_another_implementation(bytes in vec(any::<u8>(), 0..3000)) {
+    fn the_crc_matches_a_reference_implementation(bytes in vec(any::<u8>(), 0..3000)) {
         prop_assert_eq!(crc32c(&bytes), crc32c::crc32c(&bytes));
     }
 
@@ -83,7 +83,7 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_bytes_are_refused_without_a_panic(bytes in vec(any::<u8>(), 0..300)) {
+    fn arbitrary_bytes_are_rejected_without_a_panic(bytes in vec(any::<u8>(), 0..300)) {
         for batch in batches(&bytes) {
             let _ = batch.map(|(range, header)| header.validate_produced(&bytes[range]));
         }
@@ -94,12 +94,12 @@ proptest! {
     }
 
     #[test]
-    fn a_damaged_batch_is_refused_or_read_without_a_panic(
+    fn a_corrupt_batch_is_rejected_or_read_without_a_panic(
         codec in codec(),
         flips in vec((any::<prop::sample::Index>(), 1u8..=255), 1..4),
         cut in option::of(any::<prop::sample::Index>()),
     ) {
-        let mut batch = simple(codec).to_vec();
+        let mut batch = simple_batch(codec).to_vec();
         for (index, mask) in flips {
             let at = index.index(batch.len());
             batch[at] ^= mask;
@@ -119,8 +119,8 @@ proptest! {
     }
 
     #[test]
-    fn any_change_behind_the_crc_is_found(at in 21usize..90, mask in 1u8..=255) {
-        let mut batch = simple(Codec::None).to_vec();
+    fn any_change_after_the_crc_field_is_detected(at in 21usize..90, mask in 1u8..=255) {
+        let mut batch = simple_batch(Codec::None).to_vec();
         let at = at.min(batch.len() - 1);
         batch[at] ^= mask;
         let checked = BatchHeader::parse(&batch).and_then(|header| header.check_crc(&batch));
@@ -128,8 +128,8 @@ proptest! {
     }
 
     #[test]
-    fn record_bodies_of_arbitrary_bytes_end(body in vec(any::<u8>(), 0..200), count in 1i32..50) {
-        let mut batch = BytesMut::from(&simple(Codec::None)[..HEADER_BYTES]);
+    fn iterating_over_arbitrary_record_bytes_terminates(body in vec(any::<u8>(), 0..200), count in 1i32..50) {
+        let mut batch = BytesMut::from(&simple_batch(Codec::None)[..HEADER_BYTES]);
         batch.extend_from_slice(&body);
         let length = (batch.len() - 12) as i32;
         batch[8..12].copy_from_slice(&length.to_be_bytes());
@@ -142,7 +142,7 @@ proptest! {
 
 #[test]
 fn offset_and_epoch_are_outside_the_crc() {
-    let mut batch = simple(Codec::Lz4).to_vec();
+    let mut batch = simple_batch(Codec::Lz4).to_vec();
     set_base_offset(&mut batch, 1 << 40);
     set_partition_leader_epoch(&mut batch, 9);
     let header = BatchHeader::parse(&batch).expect("header");
@@ -152,8 +152,8 @@ fn offset_and_epoch_are_outside_the_crc() {
 }
 
 #[test]
-fn a_stamped_batch_gives_every_record_the_leaders_time() {
-    let mut batch = simple(Codec::Zstd).to_vec();
+fn log_append_time_overrides_every_record_timestamp() {
+    let mut batch = simple_batch(Codec::Zstd).to_vec();
     set_log_append_time(&mut batch, 1234);
     let header = BatchHeader::parse(&batch).expect("header");
     assert_eq!(header.timestamp_type(), TimestampType::LogAppendTime);
@@ -162,7 +162,7 @@ fn a_stamped_batch_gives_every_record_the_leaders_time() {
 }
 
 #[test]
-fn a_bomb_does_not_inflate_beyond_the_limit() {
+fn a_decompression_bomb_stops_at_the_limit() {
     let zeros = vec![0; 8 << 20];
     for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
         let bomb = compress(codec, &zeros);
@@ -173,7 +173,7 @@ fn a_bomb_does_not_inflate_beyond_the_limit() {
 }
 
 #[test]
-fn a_snappy_block_that_declares_gigabytes_is_refused_before_it_is_believed() {
+fn a_snappy_block_that_declares_gigabytes_is_rejected_before_allocating() {
     // A block that declares a length of 2^32 - 1, without the data to fill it.
     let lie = Bytes::from_static(&[0xff, 0xff, 0xff, 0xff, 0x0f, 0x00, 0x00]);
     assert!(matches!(decompress(Codec::Snappy, &lie, usize::MAX), Err(BatchError::Corrupt(_))));
@@ -192,8 +192,8 @@ fn snap_raw(bytes: &[u8]) -> Bytes {
 }
 
 #[test]
-fn old_formats_and_unknown_codecs_have_errors_of_their_own() {
-    let mut batch = simple(Codec::None).to_vec();
+fn old_formats_and_unknown_codecs_have_distinct_errors() {
+    let mut batch = simple_batch(Codec::None).to_vec();
     batch[16] = 1;
     assert_eq!(BatchHeader::parse(&batch), Err(BatchError::UnsupportedFormat(1)));
     batch[16] = 3;
@@ -205,7 +205,7 @@ fn old_formats_and_unknown_codecs_have_errors_of_their_own() {
 }
 
 #[test]
-fn a_produced_batch_must_count_its_records() {
+fn a_produced_batch_needs_a_record_count_that_matches_its_offsets() {
     let mut builder = BatchBuilder::new(0);
     builder.last_offset = Some(5);
     builder.push_next(0, None, None);
@@ -213,7 +213,7 @@ fn a_produced_batch_must_count_its_records() {
     let header = BatchHeader::parse(&batch).expect("a compacted batch is well formed");
     assert!(matches!(header.validate_produced(&batch), Err(BatchError::Invalid(_))));
 
-    let empty = BatchBuilder::like(&header).expect("like").build().expect("build");
+    let empty = BatchBuilder::from_header(&header).expect("like").build().expect("build");
     let header = BatchHeader::parse(&empty).expect("header");
     assert_eq!((header.records_count, header.last_offset()), (0, 5));
     assert!(matches!(header.validate_produced(&empty), Err(BatchError::Invalid(_))));
@@ -221,8 +221,8 @@ fn a_produced_batch_must_count_its_records() {
 }
 
 #[test]
-fn a_record_set_that_is_cut_off_ends_with_what_is_missing() {
-    let batch = simple(Codec::None);
+fn a_truncated_record_set_ends_with_an_incomplete_error() {
+    let batch = simple_batch(Codec::None);
     let cut = [&batch[..], &batch[..30]].concat();
     let found: Vec<_> = batches(&cut).collect();
     assert_eq!(found.len(), 2);

@@ -21,13 +21,13 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::names::Names;
+use crate::names::DnsCache;
 
 /// How long one address of a name is tried before the next one is tried in parallel.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
-static NAMES: LazyLock<Names> =
-    LazyLock::new(|| Names::new(|host| Ok((host, 0).to_socket_addrs()?.collect())));
+static NAMES: LazyLock<DnsCache> =
+    LazyLock::new(|| DnsCache::new(|host| Ok((host, 0).to_socket_addrs()?.collect())));
 
 /// Connects to `HOST:PORT`, with `TCP_NODELAY`. The caller sets the timeout.
 pub async fn connect(endpoint: &str) -> io::Result<TcpStream> {

@@ -17,13 +17,13 @@ const NAMES_MAX: usize = 1024;
 type Addresses = Vec<SocketAddr>;
 type Lookup = dyn Fn(&str) -> io::Result<Addresses> + Send + Sync;
 
-pub(crate) struct Names {
+pub(crate) struct DnsCache {
     lookup: Arc<Lookup>,
-    names: Mutex<BTreeMap<String, watch::Sender<Name>>>,
+    names: Mutex<BTreeMap<String, watch::Sender<HostEntry>>>,
 }
 
 #[derive(Default)]
-struct Name {
+struct HostEntry {
     /// The result of the last successful lookup.
     addresses: Addresses,
     /// Set if the last lookup failed.
@@ -34,7 +34,7 @@ struct Name {
     attempts: BTreeMap<u16, usize>,
 }
 
-impl Names {
+impl DnsCache {
     pub(crate) fn new(
         lookup: impl Fn(&str) -> io::Result<Addresses> + Send + Sync + 'static,
     ) -> Self {
@@ -66,21 +66,25 @@ impl Names {
     }
 
     async fn resolve(&self, host: &str) -> io::Result<Addresses> {
-        let (mut name, started) = self.start(host)?;
+        let (mut name, started) = self.start_lookup(host)?;
         let finished = timeout_at(started + SLOW_LOOKUP, name.changed()).await.is_ok();
         if !finished && name.borrow().addresses.is_empty() {
             name.changed().await.ok();
         }
         let name = name.borrow();
-        if name.addresses.is_empty() { Err(name.failure(host)) } else { Ok(name.addresses.clone()) }
+        if name.addresses.is_empty() {
+            Err(name.lookup_error(host))
+        } else {
+            Ok(name.addresses.clone())
+        }
     }
 
     pub(crate) async fn resolve_fresh(&self, host: &str) -> io::Result<Addresses> {
-        let (mut name, _) = self.start(host)?;
+        let (mut name, _) = self.start_lookup(host)?;
         name.changed().await.ok();
         let name = name.borrow();
         let failed = name.error.is_some() || name.addresses.is_empty();
-        if failed { Err(name.failure(host)) } else { Ok(name.addresses.clone()) }
+        if failed { Err(name.lookup_error(host)) } else { Ok(name.addresses.clone()) }
     }
 
     pub(crate) fn prefetch(&self, host: &str) {
@@ -88,7 +92,7 @@ impl Names {
         if !is_known {
             // Ignore a failure to start the lookup, because a later connection to this host reports
             // it.
-            self.start(host).ok();
+            self.start_lookup(host).ok();
         }
     }
 
@@ -103,7 +107,7 @@ impl Names {
 
     /// Starts a lookup unless one is in flight. Returns a receiver that is notified when it
     /// finishes, and its start time.
-    fn start(&self, host: &str) -> io::Result<(watch::Receiver<Name>, Instant)> {
+    fn start_lookup(&self, host: &str) -> io::Result<(watch::Receiver<HostEntry>, Instant)> {
         let mut names = self.lock();
         if names.len() >= NAMES_MAX && !names.contains_key(host) {
             let evicted = names.extract_if(.., |_, it| it.borrow().in_flight.is_none()).next();
@@ -123,21 +127,21 @@ impl Names {
         let (lookup, host, sender) = (self.lookup.clone(), host.to_owned(), name.clone());
         let spawned = std::thread::Builder::new().name("dns".into()).spawn(move || {
             let result = lookup(&host);
-            sender.send_modify(|name| name.finish(result));
+            sender.send_modify(|name| name.finish_lookup(result));
         });
         if let Err(error) = spawned {
-            name.send_modify(|name| name.finish(Err(error)));
+            name.send_modify(|name| name.finish_lookup(Err(error)));
         }
         Ok((receiver, started))
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, watch::Sender<Name>>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, watch::Sender<HostEntry>>> {
         locks::strict::lock(&self.names)
     }
 }
 
-impl Name {
-    fn finish(&mut self, result: io::Result<Addresses>) {
+impl HostEntry {
+    fn finish_lookup(&mut self, result: io::Result<Addresses>) {
         self.in_flight = None;
         match result {
             Ok(addresses) => (self.addresses, self.error) = (addresses, None),
@@ -145,7 +149,7 @@ impl Name {
         }
     }
 
-    fn failure(&self, host: &str) -> io::Error {
+    fn lookup_error(&self, host: &str) -> io::Error {
         let reason = self.error.as_ref().map_or("no address".into(), ToString::to_string);
         io::Error::other(format!("cannot resolve {host}: {reason}"))
     }
@@ -164,10 +168,10 @@ mod tests {
     }
 
     /// Each lookup of the name `slow` blocks until the test sends its result.
-    fn names() -> (Names, mpsc::Sender<io::Result<Addresses>>) {
+    fn cache_with_slow_lookup() -> (DnsCache, mpsc::Sender<io::Result<Addresses>>) {
         let (sender, results) = mpsc::channel();
         let results = Mutex::new(results);
-        let names = Names::new(move |host| match host {
+        let names = DnsCache::new(move |host| match host {
             "slow" => results.lock().unwrap().recv().map_err(io::Error::other)?,
             _ => Ok(address(1)),
         });
@@ -176,7 +180,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_slow_name_uses_one_thread_and_delays_no_other_name() {
-        let (names, _results) = names();
+        let (names, _results) = cache_with_slow_lookup();
         for _ in 0..20 {
             assert!(timeout(Duration::ZERO, names.resolve("slow")).await.is_err());
         }
@@ -186,14 +190,14 @@ mod tests {
 
     #[tokio::test]
     async fn known_addresses_are_used_until_they_are_replaced_or_discarded() {
-        let (names, results) = names();
+        let (names, results) = cache_with_slow_lookup();
         results.send(Ok(address(2))).unwrap();
         assert_eq!(names.resolve("slow").await.unwrap(), address(2));
         assert_eq!(names.resolve("slow").await.unwrap(), address(2), "while DNS hangs");
 
         // Let a background lookup finish, then make all later lookups fail. The resolver must keep
         // returning the last successful result.
-        let (mut pending, _) = names.start("slow").unwrap();
+        let (mut pending, _) = names.start_lookup("slow").unwrap();
         results.send(Ok(address(3))).unwrap();
         pending.changed().await.unwrap();
         drop(results);
@@ -205,8 +209,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_table_is_bounded() {
-        let (names, _results) = names();
+    async fn the_cache_size_is_bounded() {
+        let (names, _results) = cache_with_slow_lookup();
         names.lock().extend((0..NAMES_MAX).map(|it| (it.to_string(), watch::Sender::default())));
         names.resolve("another").await.unwrap();
         assert_eq!(names.lock().len(), NAMES_MAX);
@@ -215,7 +219,8 @@ mod tests {
     #[tokio::test]
     async fn each_attempt_starts_at_the_next_address() {
         let ipv6 = || vec!["[::1]:0".parse().unwrap()];
-        let names = Names::new(move |_| Ok([address(1), ipv6(), address(2), address(3)].concat()));
+        let names =
+            DnsCache::new(move |_| Ok([address(1), ipv6(), address(2), address(3)].concat()));
         for order in [[1, 2, 3], [2, 3, 1], [3, 1, 2], [1, 2, 3]] {
             let expected = [order.map(address).concat(), ipv6()].concat();
             for port in [2181, 9093] {

@@ -11,12 +11,12 @@ const PARTITIONS: i32 = 3;
 /// The number of lines to produce. A third of this number must exceed the capacity of kcat's
 /// producer queue.
 fn line_count() -> usize {
-    tests::sized(360_000, 1_000_000)
+    tests::quick_or_soak(360_000, 1_000_000)
 }
 
 #[test]
-fn lines_come_out_as_they_went_in_although_leaders_die() {
-    let text = text();
+fn a_large_file_round_trips_unchanged_through_leader_kills() {
+    let text = sample_text();
     with_cluster(&[], |cluster| {
         cluster.create_topic("text", PARTITIONS, &[]);
         // Feed kcat the text in thirds. It buffers at most 100,000 records, so when a leader is
@@ -28,7 +28,7 @@ fn lines_come_out_as_they_went_in_although_leaders_die() {
             )
             .argument("-K\t")
             .start();
-        let parts = thirds(&text);
+        let parts = split_in_thirds(&text);
         producer.write(parts[0].as_bytes());
         let first = cluster.kill("leader text 0");
         producer.write(parts[1].as_bytes());
@@ -44,7 +44,7 @@ fn lines_come_out_as_they_went_in_although_leaders_die() {
 
         let mut lines: Vec<String> = Vec::new();
         for partition in 0..PARTITIONS {
-            let file = cluster.folder().join(format!("partition-{partition}"));
+            let file = cluster.scratch_dir().join(format!("partition-{partition}"));
             cluster
                 .kcat(&format!("-C -t text -p {partition} -o beginning -e -q"))
                 .argument("-f")
@@ -69,10 +69,10 @@ fn lines_come_out_as_they_went_in_although_leaders_die() {
 }
 
 /// Numbered lines from this machine's documentation files, repeated as needed.
-fn text() -> String {
+fn sample_text() -> String {
     let mut files = Vec::new();
     for folder in ["/usr/share/common-licenses", "/usr/share/doc", "/usr/share/perl"] {
-        collect(Path::new(folder), &mut files);
+        collect_files(Path::new(folder), &mut files);
     }
     files.sort();
     let lines: Vec<String> = files
@@ -92,11 +92,11 @@ fn text() -> String {
     text
 }
 
-fn collect(folder: &Path, files: &mut Vec<PathBuf>) {
+fn collect_files(folder: &Path, files: &mut Vec<PathBuf>) {
     let Ok(entries) = std::fs::read_dir(folder) else { return };
     for path in entries.filter_map(|entry| Some(entry.ok()?.path())) {
         match path.symlink_metadata() {
-            Ok(metadata) if metadata.is_dir() => collect(&path, files),
+            Ok(metadata) if metadata.is_dir() => collect_files(&path, files),
             Ok(metadata) if metadata.is_file() => files.push(path),
             _ => {}
         }
@@ -104,7 +104,7 @@ fn collect(folder: &Path, files: &mut Vec<PathBuf>) {
 }
 
 /// The text in three parts of whole lines.
-fn thirds(text: &str) -> [&str; 3] {
+fn split_in_thirds(text: &str) -> [&str; 3] {
     let after_line = |at: usize| at + text[at..].find('\n').map_or(0, |end| end + 1);
     let boundary = |at: usize| (at..text.len()).find(|at| text.is_char_boundary(*at)).unwrap();
     let first = after_line(boundary(text.len() / 3));

@@ -12,10 +12,11 @@ use std::net::TcpStream;
 use kafka::ErrorCode;
 use kafka::messages::{FindCoordinatorRequest, InitProducerIdRequest};
 use tests::{
-    Background, Cluster, JavaClient, Mode, Program, report, sized, with_cluster, with_cluster_in,
+    BackgroundProcess, Cluster, JavaClient, Mode, Program, quick_or_soak, report, with_cluster,
+    with_cluster_in,
 };
 
-use crate::support::wire::ask;
+use crate::support::wire::call;
 
 const PARTITIONS: usize = 6;
 const COPIES: usize = 3;
@@ -26,7 +27,7 @@ const LIBRDKAFKA_IDS: [&str; 5] = ["rd-0", "rd-1", "rd-2", "rd-3", "rd-4"];
 /// commit. ROUND is the last line that it had read from stdin when the transaction began.
 struct Producers<'a> {
     program: &'a dyn Fn() -> Program,
-    process: Background,
+    process: BackgroundProcess,
 }
 
 impl<'a> Producers<'a> {
@@ -62,23 +63,25 @@ fn wait_for_commits(all: &mut [Producers<'_>], round: &str) {
 fn transactions_are_atomic_through_kills_and_mode_switches() {
     let settings = ["transaction.state.log.num.partitions=6", "offsets.topic.num.partitions=6"];
     let java = JavaClient::compile("TransactionalCounters");
-    match sized(1, 2) {
+    match quick_or_soak(1, 2) {
         // One starting mode is enough, because the test switches modes.
         1 => with_cluster_in(Mode::ZooKeeper, &settings, |cluster| {
-            count_through_faults(cluster, &java, 5)
+            check_exactly_once_under_faults(cluster, &java, 5)
         }),
-        _ => with_cluster(&settings, |cluster| count_through_faults(cluster, &java, 100)),
+        _ => {
+            with_cluster(&settings, |cluster| check_exactly_once_under_faults(cluster, &java, 100))
+        }
     }
 }
 
-fn count_through_faults(cluster: &Cluster, java: &JavaClient, kills: usize) {
+fn check_exactly_once_under_faults(cluster: &Cluster, java: &JavaClient, kills: usize) {
     cluster.create_topic("counters", PARTITIONS as i32, &[]);
-    let read = |words: &str| cluster.kcat("-C -t counters -o beginning -q").words(words);
+    let read = |words: &str| cluster.kcat("-C -t counters -o beginning -q").split_args(words);
     let mut reader =
         read("-u -E -X isolation.level=read_committed -X reconnect.backoff.max.ms=500").start();
-    let java = || java.program(&cluster.bootstrap).words(&JAVA_IDS.join(" "));
+    let java = || java.program(&cluster.bootstrap).split_args(&JAVA_IDS.join(" "));
     let python = |words: &str| cluster.python("transactional_counters.py", words);
-    let librdkafka = || python("count").words(&LIBRDKAFKA_IDS.join(" "));
+    let librdkafka = || python("count").split_args(&LIBRDKAFKA_IDS.join(" "));
     let mut producers = [Producers::start(&java), Producers::start(&librdkafka)];
     let mut output = inject_faults(cluster, &mut producers, kills);
     output.extend(producers.into_iter().flat_map(Producers::kill));
@@ -95,11 +98,14 @@ fn count_through_faults(cluster: &Cluster, java: &JavaClient, kills: usize) {
         reader.wait_for("end of a partition", |line| line == "end");
     }
     let ids = [JAVA_IDS, LIBRDKAFKA_IDS].concat();
-    let offsets = python("offsets").words(&ids.join(" ")).success();
+    let offsets = python("offsets").split_args(&ids.join(" ")).success();
     assert_eq!(offsets.lines().count(), ids.len());
 
-    let committed = copies(&read("-e -X isolation.level=read_committed").success());
-    assert!(copies(&reader.said()) == committed, "a reader saw other records during the faults");
+    let committed = count_values(&read("-e -X isolation.level=read_committed").success());
+    assert!(
+        count_values(&reader.output_so_far()) == committed,
+        "a reader saw other records during the faults"
+    );
     for (value, copies) in &committed {
         assert!(!value.ends_with("aborted"), "aborted read: {value}");
         assert_eq!(*copies, COPIES, "partial or duplicated transaction: {value}");
@@ -120,8 +126,8 @@ fn count_through_faults(cluster: &Cluster, java: &JavaClient, kills: usize) {
     {
         assert!(committed.contains_key(value), "lost transaction: {value}");
     }
-    let aborted =
-        copies(&read("-e -X isolation.level=read_uncommitted").success()).len() - committed.len();
+    let aborted = count_values(&read("-e -X isolation.level=read_uncommitted").success()).len()
+        - committed.len();
     assert!(aborted >= ids.len(), "only {aborted} aborted transactions are in the log");
     let errors: Vec<_> = output
         .iter()
@@ -172,7 +178,7 @@ fn inject_faults(
 }
 
 /// How often each value occurs in the output of kcat, which starts its own messages with `%`.
-fn copies(output: &str) -> BTreeMap<String, usize> {
+fn count_values(output: &str) -> BTreeMap<String, usize> {
     let mut copies = BTreeMap::new();
     for value in output.lines().filter(|line| *line != "end" && !line.starts_with('%')) {
         *copies.entry(value.to_owned()).or_default() += 1;
@@ -188,14 +194,14 @@ fn transactions_need_the_feature_level_and_work_on_one_broker() {
         let broker = &mut TcpStream::connect(&cluster.bootstrap).unwrap();
         let find =
             FindCoordinatorRequest { key_type: 1, key: "payments".into(), ..Default::default() };
-        assert_eq!(ask(broker, &find, 3).error_code, 0);
+        assert_eq!(call(broker, &find, 3).error_code, 0);
         let init = InitProducerIdRequest {
             transactional_id: Some("payments".into()),
             transaction_timeout_ms: 1_000,
             ..Default::default()
         };
         assert_eq!(
-            ErrorCode::from(ask(broker, &init, 4).error_code),
+            ErrorCode::from(call(broker, &init, 4).error_code),
             ErrorCode::TransactionalIdAuthorizationFailed
         );
         assert!(!cluster.kcat("-L").success().contains("__transaction_state"));

@@ -4,7 +4,7 @@
 use std::time::Instant;
 
 use serde_json::Value;
-use tests::{Background, Cluster, eventually, report, with_cluster};
+use tests::{BackgroundProcess, Cluster, eventually, report, with_cluster};
 
 fn numbers(from: usize, to: usize) -> String {
     (from..to).map(|number| format!("{number}\n")).collect()
@@ -15,7 +15,7 @@ fn produce(cluster: &Cluster, partition: i32, from: usize, to: usize) {
     cluster.kcat(&words).input(numbers(from, to)).success();
 }
 
-fn wait_for_commit(reader: &mut Background, partition: i32, offset: usize) {
+fn wait_for_commit(reader: &mut BackgroundProcess, partition: i32, offset: usize) {
     let line = format!("committed {partition} {offset}");
     reader.wait_for(&line, |it| it == line);
 }
@@ -31,7 +31,7 @@ fn describe(cluster: &Cluster, group: &str) -> Value {
 }
 
 #[test]
-fn a_group_goes_on_when_its_coordinator_is_killed() {
+fn a_group_continues_when_its_coordinator_is_killed() {
     with_cluster(&[], |cluster| {
         cluster.create_topic("orders", 1, &[]);
         produce(cluster, 0, 0, 50);
@@ -49,8 +49,8 @@ fn a_group_goes_on_when_its_coordinator_is_killed() {
         let after = describe(cluster, "billing");
         assert_ne!(after["coordinator"], coordinator);
         assert_eq!(after["offsets"][0]["committed"], 100);
-        let read = values(&first.said());
-        assert_eq!(read, (0..100).collect::<Vec<_>>(), "{}", first.said());
+        let read = values(&first.output_so_far());
+        assert_eq!(read, (0..100).collect::<Vec<_>>(), "{}", first.output_so_far());
 
         // Kill the consumer, so that it sends no LeaveGroup. The next consumer takes over after the
         // session timeout.
@@ -58,7 +58,7 @@ fn a_group_goes_on_when_its_coordinator_is_killed() {
         produce(cluster, 0, 100, 120);
         let mut second = cluster.python("reader.py", "orders billing").start();
         wait_for_commit(&mut second, 0, 120);
-        assert_eq!(values(&second.said()), (100..120).collect::<Vec<_>>());
+        assert_eq!(values(&second.output_so_far()), (100..120).collect::<Vec<_>>());
         cluster.json(&format!("start broker {coordinator}"));
         cluster.wait_until_in_sync();
         second.terminate();
@@ -87,8 +87,8 @@ pub(crate) fn a_static_member_comes_back_without_a_rebalance(cluster: &Cluster) 
     produce(cluster, 1 - partition, 10, 20);
     wait_for_commit(&mut two, partition, 10);
     wait_for_commit(&mut one, 1 - partition, 10);
-    let assignments = one.said().matches("assigned").count();
-    assert_eq!(assignments, 2, "the other member saw a rebalance:\n{}", one.said());
+    let assignments = one.output_so_far().matches("assigned").count();
+    assert_eq!(assignments, 2, "the other member saw a rebalance:\n{}", one.output_so_far());
 
     let members = cluster
         .kafka_tool("kafka-consumer-groups", "--describe --group fixed --members --verbose")
@@ -102,7 +102,7 @@ pub(crate) fn a_static_member_comes_back_without_a_rebalance(cluster: &Cluster) 
 
 #[test]
 #[ignore = "make soak"]
-fn soak_offsets_survive_a_restart_of_all_and_end_with_their_group() {
+fn soak_offsets_survive_a_full_restart_and_are_deleted_with_their_group() {
     with_cluster(&[], |cluster| {
         cluster.create_topic("orders", 2, &[]);
         produce(cluster, 0, 0, 30);

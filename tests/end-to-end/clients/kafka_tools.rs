@@ -18,9 +18,8 @@ fn tool_with_input(cluster: &Cluster, script: &str, words: &str, input: &str) ->
     finished.stdout
 }
 
-/// Asserts that the text contains all of `wanted`.
 #[track_caller]
-fn has(text: &str, wanted: &[&str]) {
+fn assert_contains_all(text: &str, wanted: &[&str]) {
     for wanted in wanted {
         assert!(text.contains(wanted), "no {wanted:?} in:\n{text}");
     }
@@ -28,7 +27,7 @@ fn has(text: &str, wanted: &[&str]) {
 
 pub(crate) fn kafka_topics_creates_describes_alters_and_deletes(cluster: &Cluster) {
     let topics = |words: &str| tool(cluster, "kafka-topics", words);
-    has(
+    assert_contains_all(
         &topics(
             "--create --topic orders --partitions 3 --replication-factor 3 \
              --config retention.ms=3600000",
@@ -38,17 +37,20 @@ pub(crate) fn kafka_topics_creates_describes_alters_and_deletes(cluster: &Cluste
     topics("--create --topic defaults");
     assert_eq!(topics("--list"), "defaults\norders\n");
     let described = topics("--describe --topic orders");
-    has(
+    assert_contains_all(
         &described,
         &["PartitionCount: 3", "ReplicationFactor: 3", "retention.ms=3600000", "Isr: "],
     );
     assert_eq!(described.matches("Partition: ").count(), 3);
-    has(&topics("--describe --topic defaults"), &["PartitionCount: 1", "ReplicationFactor: 3"]);
+    assert_contains_all(
+        &topics("--describe --topic defaults"),
+        &["PartitionCount: 1", "ReplicationFactor: 3"],
+    );
     assert_eq!(topics("--describe --under-replicated-partitions"), "");
     assert_eq!(topics("--describe --unavailable-partitions"), "");
 
     topics("--alter --topic orders --partitions 6");
-    has(&topics("--describe --topic orders"), &["PartitionCount: 6"]);
+    assert_contains_all(&topics("--describe --topic orders"), &["PartitionCount: 6"]);
     topics("--delete --topic orders");
     eventually("the topic is gone", || (topics("--list") == "defaults\n").then_some(()));
 
@@ -70,33 +72,36 @@ pub(crate) fn kafka_configs_changes_topics_and_brokers_while_they_run(cluster: &
     cluster.create_topic("orders", 1, &[]);
     let configs = |words: &str| tool(cluster, "kafka-configs", words);
     let topic = "--entity-type topics --entity-name orders";
-    has(
+    assert_contains_all(
         &configs(&format!(
             "{topic} --alter --add-config retention.ms=60000,max.message.bytes=2000000"
         )),
         &["Completed updating config for topic orders."],
     );
     let described = configs(&format!("{topic} --describe"));
-    has(&described, &["retention.ms=60000", "max.message.bytes=2000000", "DYNAMIC_TOPIC_CONFIG"]);
+    assert_contains_all(
+        &described,
+        &["retention.ms=60000", "max.message.bytes=2000000", "DYNAMIC_TOPIC_CONFIG"],
+    );
     configs(&format!("{topic} --alter --delete-config retention.ms"));
     let described = configs(&format!("{topic} --describe"));
     assert!(!described.contains("retention.ms"), "{described}");
-    has(
+    assert_contains_all(
         &configs(&format!("{topic} --describe --all")),
         &["retention.ms=604800000", "cleanup.policy=delete", "DEFAULT_CONFIG"],
     );
 
     let broker = "--entity-type brokers --entity-name 1";
     configs(&format!("{broker} --alter --add-config log.cleaner.threads=2"));
-    has(&configs(&format!("{broker} --describe")), &["log.cleaner.threads=2"]);
+    assert_contains_all(&configs(&format!("{broker} --describe")), &["log.cleaner.threads=2"]);
     configs(&format!("{broker} --alter --delete-config log.cleaner.threads"));
     let all = configs(&format!("{broker} --describe --all"));
-    has(&all, &["log.cleaner.threads=1", "node.id=1", "STATIC_BROKER_CONFIG"]);
+    assert_contains_all(&all, &["log.cleaner.threads=1", "node.id=1", "STATIC_BROKER_CONFIG"]);
 
     let default = "--entity-type brokers --entity-default";
     configs(&format!("{default} --alter --add-config log.retention.ms=7200000"));
-    has(&configs(&format!("{default} --describe")), &["log.retention.ms=7200000"]);
-    has(&configs(&format!("{topic} --describe --all")), &["retention.ms=7200000"]);
+    assert_contains_all(&configs(&format!("{default} --describe")), &["log.retention.ms=7200000"]);
+    assert_contains_all(&configs(&format!("{topic} --describe --all")), &["retention.ms=7200000"]);
     configs(&format!("{default} --alter --delete-config log.retention.ms"));
 }
 
@@ -122,7 +127,7 @@ pub(crate) fn console_clients_and_kafka_consumer_groups_share_a_group(cluster: &
     let described = groups("--describe --group billing");
     let row: Vec<&str> = row(&described, "billing");
     assert_eq!(row[1..6], ["orders", "0", "20", "20", "0"], "{described}");
-    has(&groups("--describe --group billing --state"), &["Empty"]);
+    assert_contains_all(&groups("--describe --group billing --state"), &["Empty"]);
 
     let reset = |to: &str| {
         groups(&format!("--reset-offsets --group billing --topic orders {to} --execute"))
@@ -137,9 +142,12 @@ pub(crate) fn console_clients_and_kafka_consumer_groups_share_a_group(cluster: &
         tool(cluster, "kafka-console-consumer", "--topic orders --group billing --max-messages 13");
     assert_eq!(read.lines().next(), Some("v7"));
 
-    has(&tool(cluster, "kafka-groups", "--list"), &["billing", "Classic"]);
-    has(&groups("--delete-offsets --group billing --topic orders"), &["Successful"]);
-    has(&groups("--delete --group billing"), &["successful"]);
+    assert_contains_all(&tool(cluster, "kafka-groups", "--list"), &["billing", "Classic"]);
+    assert_contains_all(
+        &groups("--delete-offsets --group billing --topic orders"),
+        &["Successful"],
+    );
+    assert_contains_all(&groups("--delete --group billing"), &["successful"]);
     assert_eq!(groups("--list").trim(), "");
 }
 
@@ -163,12 +171,12 @@ pub(crate) fn offsets_are_found_and_records_deleted(cluster: &Cluster) {
     assert_eq!(offsets("1"), "orders:0:0\norders:1:0\n");
     assert_eq!(offsets("max-timestamp").lines().count(), 2);
 
-    let file = cluster.folder().join("delete.json");
+    let file = cluster.scratch_dir().join("delete.json");
     let wanted = r#"{"partitions": [{"topic": "orders", "partition": 0, "offset": 4},
         {"topic": "orders", "partition": 1, "offset": -1}], "version": 1}"#;
     std::fs::write(&file, wanted).unwrap();
     let words = format!("--offset-json-file {}", file.display());
-    has(
+    assert_contains_all(
         &tool(cluster, "kafka-delete-records", &words),
         &["partition: orders-0\tlow_watermark: 4", "partition: orders-1\tlow_watermark: 10"],
     );
@@ -189,7 +197,7 @@ fn soak_preferred_leaders_come_back_and_replicas_are_moved() {
         let displaced = preferred.iter().position(|leader| *leader == 1).unwrap();
         assert_ne!(cluster.leader("orders", displaced), 1, "broker 1 leads without an election");
         let elect = "--election-type preferred --all-topic-partitions";
-        has(
+        assert_contains_all(
             &tool(cluster, "kafka-leader-election", elect),
             &["Successfully completed leader election", &format!("orders-{displaced}")],
         );
@@ -199,13 +207,13 @@ fn soak_preferred_leaders_come_back_and_replicas_are_moved() {
         cluster.kcat("-P -t narrow").input("a\nb\nc\n").success();
         let from = cluster.leader("narrow", 0);
         let to = from % 3 + 1;
-        let file = cluster.folder().join("move.json");
+        let file = cluster.scratch_dir().join("move.json");
         let wanted = format!(
             r#"{{"version": 1, "partitions": [{{"topic": "narrow", "partition": 0, "replicas": [{to}]}}]}}"#
         );
         std::fs::write(&file, wanted).unwrap();
         let words = format!("--reassignment-json-file {}", file.display());
-        has(
+        assert_contains_all(
             &tool(cluster, "kafka-reassign-partitions", &format!("{words} --execute")),
             &["Successfully started partition reassignment for narrow-0"],
         );
@@ -225,12 +233,12 @@ pub(crate) fn load_generators_run_and_log_directories_are_described(cluster: &Cl
         "kafka-producer-perf-test",
         "--topic load --num-records 20000 --record-size 100 --throughput -1",
     );
-    has(&measured, &["20000 records sent", "ms avg latency"]);
+    assert_contains_all(&measured, &["20000 records sent", "ms avg latency"]);
 
     cluster.create_topic("verified", 3, &[]);
     let produced =
         tool(cluster, "kafka-verifiable-producer", "--topic verified --max-messages 500 --acks -1");
-    has(&produced, &[r#""name":"shutdown_complete""#, r#""sent":500,"acked":500"#]);
+    assert_contains_all(&produced, &[r#""name":"shutdown_complete""#, r#""sent":500,"acked":500"#]);
     let mut consumer = cluster
         .kafka_tool(
             "kafka-verifiable-consumer",
@@ -302,20 +310,23 @@ pub(crate) fn the_cluster_the_quorum_and_the_versions_are_described(cluster: &Cl
 
     let versions = tool(cluster, "kafka-broker-api-versions", "");
     assert_eq!(versions.matches("-> (").count(), 3, "{versions}");
-    has(&versions, &["Produce(0): ", "Fetch(1): ", "ApiVersions(18): "]);
+    assert_contains_all(&versions, &["Produce(0): ", "Fetch(1): ", "ApiVersions(18): "]);
     assert!(!versions.contains("UNKNOWN"), "{versions}");
 }
 
 pub(crate) fn kafka_features_sees_fixed_levels(cluster: &Cluster) {
     let features = |words: &str| tool(cluster, "kafka-features", words);
-    has(
+    assert_contains_all(
         &features("describe"),
         &["FinalizedVersionLevel: 4.3-IV0", "eligible.leader.replicas.version"],
     );
     features("upgrade --feature metadata.version=30 --feature group.version=1");
     let rejected = cluster.kafka_tool("kafka-features", "upgrade --release-version 4.3").run();
     assert!(!rejected.status.success(), "{rejected}");
-    has(&rejected.to_string(), &["Janus has no share groups", "janus features finalize"]);
+    assert_contains_all(
+        &rejected.to_string(),
+        &["Janus has no share groups", "janus features finalize"],
+    );
 }
 
 pub(crate) fn kafka_configs_changes_log_levels(cluster: &Cluster) {
@@ -325,7 +336,7 @@ pub(crate) fn kafka_configs_changes_log_levels(cluster: &Cluster) {
     loggers("--alter --delete-config audit");
     // Bypass `tool`, which would mistake the log level ERROR in this output for a failure.
     let described = cluster.kafka_tool("kafka-configs", "--broker-logger 1 --describe").success();
-    has(&described, &["janus_broker.replica=TRACE", "audit=INFO", "root=INFO"]);
+    assert_contains_all(&described, &["janus_broker.replica=TRACE", "audit=INFO", "root=INFO"]);
     // Expect only one audit line for the two log level changes, because the first change turned
     // audit logging off.
     let audited = cluster.logs().into_iter().map(|it| it.1.matches("changed log levels").count());
@@ -338,7 +349,10 @@ pub(crate) fn bootstrap_controller_is_rejected_with_a_reason(cluster: &Cluster) 
     let words = format!("--bootstrap-controller {controller} describe --status");
     let rejected = kafka_tool("kafka-metadata-quorum", &words).run();
     assert!(!rejected.status.success(), "{rejected}");
-    has(&rejected.to_string(), &["do not serve the Kafka protocol", "Use --bootstrap-server"]);
+    assert_contains_all(
+        &rejected.to_string(),
+        &["do not serve the Kafka protocol", "Use --bootstrap-server"],
+    );
     let logs = cluster.logs();
     assert!(logs.into_iter().any(|(_, log)| log.contains("Rejecting a Kafka client")));
 }

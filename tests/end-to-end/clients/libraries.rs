@@ -39,7 +39,7 @@ pub(crate) fn kcat_produces_consumes_lists_queries_and_joins_a_group(cluster: &C
     assert_eq!(cluster.kcat(group).success(), "one more\n");
 }
 
-pub(crate) fn a_topic_is_made_by_its_first_record(cluster: &Cluster) {
+pub(crate) fn a_topic_is_auto_created_by_its_first_record(cluster: &Cluster) {
     cluster.kcat("-P -t fresh").input("first\n").success();
     assert_eq!(cluster.kcat("-C -t fresh -o beginning -e -q").success(), "first\n");
 }
@@ -56,7 +56,7 @@ fn no_topic_is_created_if_automatic_creation_is_disabled() {
     });
 }
 
-pub(crate) fn confluent_kafka_administers(cluster: &Cluster) {
+pub(crate) fn confluent_kafka_admin_client_works(cluster: &Cluster) {
     assert_eq!(cluster.python("confluent_admin.py", "").success(), "done\n");
 }
 
@@ -83,11 +83,11 @@ pub(crate) fn the_python_example_prints_what_the_manual_shows(cluster: &Cluster)
 fn soak_the_go_example_prints_what_the_manual_shows() {
     with_cluster(&[], |cluster| {
         let go = Program::new("go")
-            .words("-C ../docs/examples/go run .")
+            .split_args("-C ../docs/examples/go run .")
             .argument(&cluster.bootstrap)
-            .variable("CGO_ENABLED", "0")
+            .env("CGO_ENABLED", "0")
             // Allow extra time: the first run compiles franz-go.
-            .limit(Duration::from_secs(300));
+            .timeout(Duration::from_secs(300));
         check_example(cluster, go);
     });
 }
@@ -147,7 +147,7 @@ fn produce_compressed(cluster: &Cluster, producer: &str, codec: &str, lines: &st
             )
             .input(lines),
         client => {
-            let file = cluster.folder().join("lines");
+            let file = cluster.scratch_dir().join("lines");
             std::fs::write(&file, lines).unwrap();
             let words = format!("{client} produce packed {codec} {}", file.display());
             cluster.python("compressed.py", &words)

@@ -15,8 +15,8 @@ fn client_libraries() {
     with_cluster(&[], |cluster| {
         cluster.run_cases(cases![
             libraries::kcat_produces_consumes_lists_queries_and_joins_a_group,
-            libraries::a_topic_is_made_by_its_first_record,
-            libraries::confluent_kafka_administers,
+            libraries::a_topic_is_auto_created_by_its_first_record,
+            libraries::confluent_kafka_admin_client_works,
             libraries::partitions_move_between_cooperative_members_one_by_one,
             libraries::kafka_python_administers_produces_and_consumes,
             libraries::the_python_example_prints_what_the_manual_shows,
@@ -29,13 +29,13 @@ fn client_libraries() {
 fn commands_and_responses() {
     with_cluster(&[], |cluster| {
         cluster.run_cases(cases![
-            command_line::topics_records_groups_and_configuration_go_the_whole_way,
-            command_line::what_cannot_be_done_says_what_where_and_what_to_do,
+            command_line::topic_record_group_and_config_commands_work_end_to_end,
+            command_line::failed_commands_report_the_cause_and_the_fix,
             command_line::records_that_cannot_be_written_are_not_committed,
             kafka_tools::the_cluster_the_quorum_and_the_versions_are_described,
             batches::invalid_batches_are_rejected,
             batches::a_rejected_first_batch_is_not_overtaken,
-            response_fields::answers_are_those_of_kafka,
+            response_fields::responses_match_kafka,
         ]);
     });
 }
@@ -43,7 +43,8 @@ fn commands_and_responses() {
 #[test]
 fn records_in_the_console() {
     with_cluster(&[], |cluster| {
-        cluster.run_cases(cases![console::a_record_is_found_and_what_it_holds_is_text]);
+        cluster
+            .run_cases(cases![console::search_finds_a_record_and_shows_its_content_as_plain_text]);
     });
 }
 
@@ -109,11 +110,11 @@ fn java_load_generators() {
 }
 
 #[test]
-fn views_in_raft_mode() {
+fn console_and_top_in_raft_mode() {
     with_cluster_in(Mode::Raft, &[], |cluster| {
         cluster.run_cases(cases![
-            console::foreign_pages_and_uninvited_changes_are_refused,
-            console::top_says_the_same_in_a_terminal,
+            console::cross_origin_requests_and_unauthorized_changes_are_rejected,
+            console::top_shows_the_cluster_state_in_a_terminal,
         ]);
     });
 }

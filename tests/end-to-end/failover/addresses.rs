@@ -13,13 +13,13 @@ const UNITS: [&str; 2] = ["janus-broker", "janus-controller"];
 /// Builds the command for a new broker that has an empty disk and broker 1's config file, with
 /// `changes` applied.
 fn copy_of_broker_1(cluster: &Cluster, name: &str, changes: &[(&str, &str)]) -> Program {
-    let directory = cluster.folder().join(name);
+    let directory = cluster.scratch_dir().join(name);
     let own = [
         ("log.dirs", directory.to_str().unwrap()),
         ("listeners", "PLAINTEXT://127.0.0.1:0,REPLICATION://127.0.0.1:0"),
         ("janus.metrics.listener", ""),
     ];
-    let text = fs::read_to_string(cluster.data().join("broker-1/server.properties")).unwrap();
+    let text = fs::read_to_string(cluster.data_dir().join("broker-1/server.properties")).unwrap();
     let text = own
         .iter()
         .chain(changes)
@@ -77,12 +77,12 @@ fn a_copied_id_or_address_is_reported_on_both_sides() {
 }
 
 /// Three test machines without DNS, with consecutive IP addresses after `192.0.2.{base}`.
-struct Site<'a> {
+struct MachinesWithoutDns<'a> {
     machines: &'a Machines,
     base: usize,
 }
 
-impl Site<'_> {
+impl MachinesWithoutDns<'_> {
     fn ip(&self, number: usize) -> String {
         format!("192.0.2.{}", self.base + number)
     }
@@ -175,7 +175,7 @@ impl Site<'_> {
 fn soak_three_machines_change_all_addresses_and_switch_both_ways() {
     with_bare_machines(|machines| {
         let mut written = String::new();
-        let mut write_and_read = |site: &Site<'_>, line: &str| {
+        let mut write_and_read = |site: &MachinesWithoutDns<'_>, line: &str| {
             site.janus("produce orders").input(line).success();
             written.push_str(line);
             assert_eq!(
@@ -184,7 +184,7 @@ fn soak_three_machines_change_all_addresses_and_switch_both_ways() {
             );
         };
         let start_at = |base| {
-            let site = Site { machines, base };
+            let site = MachinesWithoutDns { machines, base };
             site.start(&site.voters());
             site.wait_for("raft", "healthy");
             site

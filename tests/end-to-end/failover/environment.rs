@@ -13,29 +13,27 @@ use records::BatchBuilder;
 use rustix::fs::{FlockOperation, fcntl_lock};
 use tests::{Cluster, Mode, Program, binaries, eventually, janus, with_cluster, with_cluster_in};
 
-use crate::support::wire::ask;
+use crate::support::wire::call;
 
 /// A message in format v1 without a key, with the value `old`.
 const V1_MESSAGE: &[u8] = b"\0\0\0\0\0\0\0\0\0\0\0\x19\x98\x0f\xaa\x1f\x01\0\0\0\0\0\0\0\0\0\xff\xff\xff\xff\0\0\0\x03old";
 
-/// Host names under `.test`, for the programs that are started through [`Dns::serve`].
+/// Host names under `.test`, for the programs that are started through [`Dns::apply_to`].
 struct Dns(PathBuf);
 
 impl Dns {
     fn new(cluster: &Cluster) -> Self {
-        let directory = cluster.folder().to_owned();
+        let directory = cluster.scratch_dir().to_owned();
         Program::new("cc")
-            .words("-Wall -Wextra -Werror -shared -fPIC fixtures/test_dns.c -o")
+            .split_args("-Wall -Wextra -Werror -shared -fPIC fixtures/test_dns.c -o")
             .argument(directory.join("dns.so"))
             .success();
         Self(directory)
     }
 
-    fn serve(&self, program: Program) -> Program {
+    fn apply_to(&self, program: Program) -> Program {
         let directory = self.0.to_str().unwrap();
-        program
-            .variable("LD_PRELOAD", &format!("{directory}/dns.so"))
-            .variable("TEST_DNS", directory)
+        program.env("LD_PRELOAD", &format!("{directory}/dns.so")).env("TEST_DNS", directory)
     }
 
     fn set(&self, name: &str, address: &str) {
@@ -48,7 +46,7 @@ impl Dns {
 }
 
 fn properties(cluster: &Cluster, server: &str) -> PathBuf {
-    cluster.data().join(server).join("server.properties")
+    cluster.data_dir().join(server).join("server.properties")
 }
 
 fn configure(cluster: &Cluster, server: &str, key: &str, value: &str) {
@@ -99,7 +97,7 @@ fn a_follower_leaves_the_wrong_broker_and_resolves_the_name_again() {
         configure(cluster, "broker-3", "janus.peer.address.map", &map);
         let dns = Dns::new(cluster);
         dns.set("peer.test", "127.0.0.2");
-        dns.serve(cluster.janus("start broker 3")).success();
+        dns.apply_to(cluster.janus("start broker 3")).success();
         wait_for_log(cluster, "broker-3", "leads to the wrong broker");
         dns.set("peer.test", "127.0.0.1");
         cluster.wait_until_in_sync();
@@ -124,7 +122,7 @@ fn failovers_do_not_depend_on_dns() {
         }
         let dns = Dns::new(cluster);
         dns.set("peer.test", "127.0.0.1");
-        dns.serve(cluster.janus("up --detach")).success();
+        dns.apply_to(cluster.janus("up --detach")).success();
         cluster.wait_until_in_sync();
 
         dns.hang("peer.test");
@@ -142,8 +140,12 @@ fn a_broker_serves_more_partitions_than_it_may_open_files() {
         cluster.json("stop broker 3");
         cluster.kill("broker 1");
         let janus = Path::new(&std::env::var("JANUS_BIN_DIR").unwrap()).join("janus");
-        let limited = Program::new("prlimit").words("--nofile=64:160").argument(janus);
-        limited.argument("--data").argument(cluster.data()).words("start broker 1").success();
+        let limited = Program::new("prlimit").split_args("--nofile=64:160").argument(janus);
+        limited
+            .argument("--data")
+            .argument(cluster.data_dir())
+            .split_args("start broker 1")
+            .success();
         let status =
             cluster.wait_for_status("broker 1 runs", |it| it["brokers"][0]["state"] == "running");
         cluster
@@ -152,7 +154,7 @@ fn a_broker_serves_more_partitions_than_it_may_open_files() {
         let address = cluster.bootstrap.split(',').next().unwrap();
         let mut producer = TcpStream::connect(address).unwrap();
         producer.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
-        ask(&mut producer, &ApiVersionsRequest::default(), 0);
+        call(&mut producer, &ApiVersionsRequest::default(), 0);
         // Open many idle connections, to check that they cannot use up the file descriptors that
         // the partition logs need.
         let idle: Vec<_> = (0..140).map(|_| TcpStream::connect(address).unwrap()).collect();
@@ -168,7 +170,7 @@ fn a_broker_serves_more_partitions_than_it_may_open_files() {
         let request =
             ProduceRequest { acks: 1, timeout_ms: 30_000, topic_data, ..Default::default() };
         eventually("every partition accepts a record", || {
-            let response = ask(&mut producer, &request, 11);
+            let response = call(&mut producer, &request, 11);
             response.responses[0]
                 .partition_responses
                 .iter()
@@ -193,7 +195,7 @@ fn a_directory_of_a_running_kafka_or_with_old_formats_is_rejected_untouched() {
         cluster.json("stop broker 3");
         let directory = cluster.log_dir(3);
         let listing =
-            || Program::new("find").argument(&directory).words("-printf %p,%s,%C@;").success();
+            || Program::new("find").argument(&directory).split_args("-printf %p,%s,%C@;").success();
         let rejection = || {
             let before = listing();
             let error = cluster.broker_process(3).run().failure(2);
@@ -230,11 +232,12 @@ fn a_broker_logs_the_ready_lines_only_once_it_is_unfenced() {
         let address = cluster.bootstrap.split(',').nth(2).unwrap();
         let mut broker = cluster.broker_process(3).start();
         broker.wait_for("ready line", |it| it.contains("Transitioning from RECOVERY to RUNNING"));
-        assert!(broker.said().contains("recovered: "), "{}", broker.said());
+        assert!(broker.output_so_far().contains("recovered: "), "{}", broker.output_so_far());
         // Do not retry: once the broker logs that it is running, its Metadata response must be
         // complete.
         let mut client = TcpStream::connect(address).unwrap();
-        let metadata = ask(&mut client, &MetadataRequest { topics: None, ..Default::default() }, 9);
+        let metadata =
+            call(&mut client, &MetadataRequest { topics: None, ..Default::default() }, 9);
         assert!(metadata.brokers.iter().any(|it| it.node_id == 3), "{metadata:?}");
         assert!(metadata.topics.iter().any(|it| it.name.as_deref() == Some("before")));
         for line in ["[KafkaServer id=3] started", "Kafka Server started"] {

@@ -11,7 +11,7 @@ use lab::load::{Load, LoadOptions, LoadReport};
 use tests::{Cluster, SHORT_TIMEOUTS, eventually, report, with_cluster};
 use tokio::runtime::Runtime;
 
-use crate::support::load::{assert_nothing_broken, wait_until_it_flows};
+use crate::support::load::{assert_no_violations, wait_for_acknowledgements};
 
 /// The default number of faults of each kind.
 const FAULTS: usize = 2;
@@ -48,12 +48,12 @@ impl Loads {
         }
     }
 
-    fn mark(&self, fault: &str) {
+    fn mark_fault(&self, fault: &str) {
         self.prompt.mark_fault(fault);
         self.stock.mark_fault(fault);
     }
 
-    fn wait_until_they_flow(&self) {
+    fn wait_until_both_steady(&self) {
         wait_until_steady(&self.prompt);
         wait_until_steady(&self.stock);
     }
@@ -61,29 +61,29 @@ impl Loads {
 
 /// Waits until the load has no backlog, whose delay would be measured as part of the next fault.
 fn wait_until_steady(load: &Load) {
-    wait_until_it_flows(load);
+    wait_for_acknowledgements(load);
     eventually("no backlog is left", || (load.backlog_ms() < BACKLOG_MAX_MS).then_some(()));
 }
 
-fn faults() -> usize {
+fn fault_count() -> usize {
     let given = std::env::var("JANUS_FAULTS").ok();
     given.map_or(FAULTS, |given| given.parse().expect("JANUS_FAULTS is a number"))
 }
 
 fn kill_a_broker(cluster: &Cluster, loads: &Loads, number: usize) {
-    loads.mark(BROKER_KILLED);
+    loads.mark_fault(BROKER_KILLED);
     let broker = cluster.kill(&format!("leader prompt {}", number % 6));
     cluster.wait_for_status("every partition is led", |it| it["offline"] == 0);
-    loads.wait_until_they_flow();
-    loads.mark(BROKER_BACK);
+    loads.wait_until_both_steady();
+    loads.mark_fault(BROKER_BACK);
     cluster.json(&format!("start broker {broker}"));
     cluster.wait_until_in_sync();
-    loads.wait_until_they_flow();
+    loads.wait_until_both_steady();
 }
 
 fn pause_a_broker(cluster: &Cluster, loads: &Loads, number: usize) {
     let leader = cluster.leader("prompt", number % 6);
-    loads.mark(BROKER_PAUSED);
+    loads.mark_fault(BROKER_PAUSED);
     cluster.json(&format!("pause broker {leader}"));
     cluster.wait_for_status("the leader is replaced", |status| {
         status["brokers"][leader as usize - 1]["leaders"] == 0 && status["offline"] == 0
@@ -91,14 +91,14 @@ fn pause_a_broker(cluster: &Cluster, loads: &Loads, number: usize) {
     // Wait only for the load with short timeouts: default clients would block on the paused broker
     // for a minute.
     wait_until_steady(&loads.prompt);
-    loads.mark(BROKER_RESUMED);
+    loads.mark_fault(BROKER_RESUMED);
     cluster.json(&format!("resume broker {leader}"));
     cluster.wait_until_in_sync();
-    loads.wait_until_they_flow();
+    loads.wait_until_both_steady();
 }
 
 fn kill_the_active_controller(cluster: &Cluster, loads: &mut Loads, number: usize) {
-    loads.mark(CONTROLLER_KILLED);
+    loads.mark_fault(CONTROLLER_KILLED);
     let controller = cluster.kill("controller active");
     let killed = Instant::now();
     eventually("a topic is created", || {
@@ -108,11 +108,11 @@ fn kill_the_active_controller(cluster: &Cluster, loads: &mut Loads, number: usiz
     loads.topics.push(killed.elapsed());
     cluster.json(&format!("start controller {controller}"));
     cluster.wait_until_in_sync();
-    loads.wait_until_they_flow();
+    loads.wait_until_both_steady();
 }
 
 /// Prints the count, minimum, median, p90 and maximum of the write outages for one kind of fault.
-fn print_line(name: &str, mut gaps_ms: Vec<u64>) {
+fn print_gap_statistics(name: &str, mut gaps_ms: Vec<u64>) {
     gaps_ms.sort_unstable();
     if gaps_ms.is_empty() {
         return;
@@ -130,7 +130,7 @@ fn print_gaps(clients: &str, report_of_load: &LoadReport) {
     report(format!("  {clients} clients: {settings}"));
     for fault in [BROKER_KILLED, BROKER_BACK, BROKER_PAUSED, BROKER_RESUMED, CONTROLLER_KILLED] {
         let of_fault = report_of_load.write_gaps.iter().filter(|gap| gap.name == fault);
-        print_line(fault, of_fault.map(|gap| gap.gap_ms).collect());
+        print_gap_statistics(fault, of_fault.map(|gap| gap.gap_ms).collect());
     }
 }
 
@@ -140,7 +140,7 @@ fn soak_faults_of_every_kind_one_after_the_other() {
     with_cluster(&[SHORT_TIMEOUTS], |cluster| {
         let runtime = Runtime::new().unwrap();
         let mut loads = runtime.block_on(Loads::start(cluster));
-        for number in 0..faults() {
+        for number in 0..fault_count() {
             kill_a_broker(cluster, &loads, number);
             kill_the_active_controller(cluster, &mut loads, number);
             pause_a_broker(cluster, &loads, number);
@@ -151,9 +151,9 @@ fn soak_faults_of_every_kind_one_after_the_other() {
         let columns = ["least", "median", "90 %", "most"].map(|name| format!("{name:>8}")).concat();
         report(format!("  {:<28}{:>4}{columns}  write gap in ms", cluster.mode, "n"));
         print_gaps("prompt", &prompt);
-        print_line(NEXT_TOPIC, topics.iter().map(|it| it.as_millis() as u64).collect());
+        print_gap_statistics(NEXT_TOPIC, topics.iter().map(|it| it.as_millis() as u64).collect());
         print_gaps("stock", &stock);
-        assert_nothing_broken(&prompt);
-        assert_nothing_broken(&stock);
+        assert_no_violations(&prompt);
+        assert_no_violations(&stock);
     });
 }

@@ -3,13 +3,15 @@
 //! How long clients waited is printed, not asserted: it depends on the machine.
 
 use lab::load::LoadOptions;
-use tests::{FULL_ENSEMBLE, Mode, SHORT_TIMEOUTS, eventually, sized, with_cluster};
+use tests::{FULL_ENSEMBLE, Mode, SHORT_TIMEOUTS, eventually, quick_or_soak, with_cluster};
 
-use crate::support::load::{assert_nothing_broken, under, under_load, wait_until_it_flows};
+use crate::support::load::{
+    assert_no_violations, under_custom_load, under_load, wait_for_acknowledgements,
+};
 
 #[test]
 fn nothing_is_lost_when_brokers_and_controllers_are_killed_one_after_the_other() {
-    let (broker_kills, controller_kills) = (sized(3, 10), sized(2, 5));
+    let (broker_kills, controller_kills) = (quick_or_soak(3, 10), quick_or_soak(2, 5));
     with_cluster(&[], |cluster| {
         let report = under_load(cluster, |load| {
             for number in 0..broker_kills {
@@ -18,7 +20,7 @@ fn nothing_is_lost_when_brokers_and_controllers_are_killed_one_after_the_other()
                 cluster.wait_for_status("every partition is led", |it| it["offline"] == 0);
                 cluster.json(&format!("start broker {broker}"));
                 cluster.wait_until_in_sync();
-                wait_until_it_flows(load);
+                wait_for_acknowledgements(load);
                 if number * controller_kills / broker_kills
                     < (number + 1) * controller_kills / broker_kills
                 {
@@ -26,11 +28,11 @@ fn nothing_is_lost_when_brokers_and_controllers_are_killed_one_after_the_other()
                     let controller = cluster.kill("controller active");
                     cluster.json(&format!("start controller {controller}"));
                     cluster.wait_until_in_sync();
-                    wait_until_it_flows(load);
+                    wait_for_acknowledgements(load);
                 }
             }
         });
-        assert_nothing_broken(&report);
+        assert_no_violations(&report);
         let faults = report.write_gaps.iter().filter(|gap| gap.name.ends_with("dies"));
         assert_eq!(faults.count(), broker_kills + controller_kills);
     });
@@ -50,7 +52,7 @@ fn a_broker_and_the_active_controller_may_die_together() {
             cluster.json(&format!("start controller {controller}"));
             cluster.wait_until_in_sync();
         });
-        assert_nothing_broken(&report);
+        assert_no_violations(&report);
     });
 }
 
@@ -58,7 +60,7 @@ fn a_broker_and_the_active_controller_may_die_together() {
 fn paused_servers_are_replaced_and_do_no_harm_when_they_resume() {
     with_cluster(&[SHORT_TIMEOUTS], |cluster| {
         let report = under_load(cluster, |load| {
-            for number in 0..sized(1, 3) {
+            for number in 0..quick_or_soak(1, 3) {
                 load.mark_fault(&format!("{}. leader pauses", number + 1));
                 let leader = cluster.leader("orders", number);
                 cluster.json(&format!("pause broker {leader}"));
@@ -68,7 +70,7 @@ fn paused_servers_are_replaced_and_do_no_harm_when_they_resume() {
                 });
                 cluster.json(&format!("resume broker {leader}"));
                 cluster.wait_until_in_sync();
-                wait_until_it_flows(load);
+                wait_for_acknowledgements(load);
 
                 load.mark_fault(&format!("{}. active controller pauses", number + 1));
                 let active = cluster.active_controller();
@@ -83,10 +85,10 @@ fn paused_servers_are_replaced_and_do_no_harm_when_they_resume() {
                 cluster.wait_for_status("every partition is led", |it| it["offline"] == 0);
                 cluster.json(&format!("start broker {broker}"));
                 cluster.wait_until_in_sync();
-                wait_until_it_flows(load);
+                wait_for_acknowledgements(load);
             }
         });
-        assert_nothing_broken(&report);
+        assert_no_violations(&report);
     });
 }
 
@@ -95,18 +97,18 @@ fn paused_servers_are_replaced_and_do_no_harm_when_they_resume() {
 fn soak_all_servers_are_restarted_one_by_one_under_load() {
     with_cluster(&[FULL_ENSEMBLE], |cluster| {
         let busy = |options| LoadOptions { rate: 5_000, ..options };
-        let report = under(busy, cluster, |load| {
+        let report = under_custom_load(busy, cluster, |load| {
             load.mark_fault("rolling restart");
             cluster.json("restart all");
             cluster.wait_until_in_sync();
-            wait_until_it_flows(load);
+            wait_for_acknowledgements(load);
         });
-        assert_nothing_broken(&report);
+        assert_no_violations(&report);
     });
 }
 
 #[test]
-fn a_record_that_too_few_replicas_would_have_is_refused() {
+fn a_write_is_rejected_below_the_minimum_isr() {
     with_cluster(&[], |cluster| {
         cluster.create_topic("orders", 1, &[]);
         let produce = |timeout_ms: u32, value: &'static str| {
@@ -156,13 +158,13 @@ fn everything_acknowledged_survives_the_death_of_all_processes() {
             cluster.json("start all");
             cluster.wait_until_in_sync();
         });
-        assert_nothing_broken(&report);
+        assert_no_violations(&report);
         assert_eq!(cluster.kcat(group).success(), numbers(100, 150));
     });
 }
 
 #[test]
-fn where_process_death_counts_for_nothing_the_session_decides() {
+fn a_dead_broker_is_fenced_by_session_expiry_if_death_detection_is_off() {
     with_cluster(&[SHORT_TIMEOUTS, "janus.fence.on.process.death=false"], |cluster| {
         let report_of_load = under_load(cluster, |load| {
             load.mark_fault("leader dies");
@@ -173,7 +175,7 @@ fn where_process_death_counts_for_nothing_the_session_decides() {
             cluster.json(&format!("start broker {broker}"));
             cluster.wait_until_in_sync();
         });
-        assert_nothing_broken(&report_of_load);
+        assert_no_violations(&report_of_load);
         let said = |words: &str| cluster.logs().iter().any(|(_, log)| log.contains(words));
         assert!(said("its session expired"));
         assert!(!said("its process has exited"));

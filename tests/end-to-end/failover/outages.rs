@@ -10,7 +10,7 @@ use tests::{
     with_cluster, with_cluster_in,
 };
 
-use crate::support::load::{assert_nothing_broken, under_load, wait_until_it_flows};
+use crate::support::load::{assert_no_violations, under_load, wait_for_acknowledgements};
 use crate::support::wire;
 
 const ENSEMBLE_KILLS: usize = 3;
@@ -25,7 +25,7 @@ const METADATA_VERSION: i16 = 7;
 const SILENCE: Duration = Duration::from_secs(1);
 
 /// The servers that metadata changes depend on.
-fn coordinators(cluster: &Cluster) -> Vec<String> {
+fn control_plane_servers(cluster: &Cluster) -> Vec<String> {
     let status = cluster.status();
     let (servers, name) = match cluster.mode {
         Mode::Raft => (&status["controllers"], "controller"),
@@ -36,18 +36,18 @@ fn coordinators(cluster: &Cluster) -> Vec<String> {
 
 #[test]
 #[ignore = "make soak"]
-fn soak_brokers_serve_what_they_lead_while_nobody_coordinates() {
+fn soak_leaders_keep_serving_during_a_control_plane_outage() {
     with_cluster(&[SHORT_TIMEOUTS, FULL_ENSEMBLE], |cluster| {
         let report_of_load = under_load(cluster, |load| {
-            let coordinators = coordinators(cluster);
+            let coordinators = control_plane_servers(cluster);
             assert_eq!(coordinators.len(), 3);
             load.mark_fault("coordination is lost");
             for server in &coordinators {
                 cluster.json(&format!("kill {server}"));
             }
-            let before = load.acknowledged();
+            let before = load.acknowledged_count();
             eventually("records are acknowledged for longer than a session", || {
-                (load.acknowledged() > before + OUTAGE_RECORDS).then_some(())
+                (load.acknowledged_count() > before + OUTAGE_RECORDS).then_some(())
             });
             load.mark_fault("coordination is back");
             for server in &coordinators {
@@ -56,9 +56,9 @@ fn soak_brokers_serve_what_they_lead_while_nobody_coordinates() {
             cluster.wait_for_status("a controller is active", |it| !it["controller"].is_null());
             cluster.create_topic("afterwards", 3, &[]);
             cluster.wait_until_in_sync();
-            wait_until_it_flows(load);
+            wait_for_acknowledgements(load);
         });
-        assert_nothing_broken(&report_of_load);
+        assert_no_violations(&report_of_load);
     });
 }
 
@@ -73,16 +73,16 @@ fn soak_servers_of_the_ensemble_die_one_after_the_other() {
                 cluster.create_topic(&format!("meanwhile-{number}"), 3, &[]);
                 cluster.wait_until_in_sync();
                 cluster.json(&format!("start zookeeper {server}"));
-                wait_until_it_flows(load);
+                wait_for_acknowledgements(load);
             }
         });
-        assert_nothing_broken(&report_of_load);
+        assert_no_violations(&report_of_load);
         report(format!("  {ENSEMBLE_KILLS} servers of the ensemble were killed"));
     });
 }
 
 #[test]
-fn a_broker_that_knows_nothing_yet_says_nothing() {
+fn a_broker_without_metadata_withholds_its_responses() {
     with_cluster(&[SHORT_TIMEOUTS, FULL_ENSEMBLE], |cluster| {
         cluster.create_topic("orders", 1, &[]);
         cluster.json("kill all");
@@ -97,7 +97,7 @@ fn a_broker_that_knows_nothing_yet_says_nothing() {
         assert_eq!(client.peek(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
         cluster.json("start all");
         client.set_read_timeout(None).unwrap();
-        let answer = wire::answer::<MetadataRequest>(&mut client, METADATA_VERSION);
+        let answer = wire::read_response::<MetadataRequest>(&mut client, METADATA_VERSION);
         assert_eq!((answer.brokers.len(), answer.topics.len()), (3, 1), "{answer:?}");
         cluster.wait_until_in_sync();
     });
@@ -112,14 +112,14 @@ fn a_starting_broker_responds_only_once_it_is_unfenced() {
         }
         // Pause the metadata servers, so that the request reaches the broker before it has any
         // metadata.
-        let coordinators = coordinators(cluster);
+        let coordinators = control_plane_servers(cluster);
         coordinators.iter().for_each(|it| drop(cluster.json(&format!("pause {it}"))));
         cluster.json("start --no-wait broker 1");
         let first = cluster.bootstrap.split(',').next().unwrap();
         let mut client = eventually("the broker listens", || TcpStream::connect(first).ok());
         client.write_all(&wire::frame(&MetadataRequest::default(), METADATA_VERSION)).unwrap();
         coordinators.iter().for_each(|it| drop(cluster.json(&format!("resume {it}"))));
-        let response = wire::answer::<MetadataRequest>(&mut client, METADATA_VERSION);
+        let response = wire::read_response::<MetadataRequest>(&mut client, METADATA_VERSION);
         assert_eq!(response.controller_id, 1, "{response:?}");
     });
 }

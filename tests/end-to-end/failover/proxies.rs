@@ -30,14 +30,14 @@ impl Proxy {
                     Some(connections) => connections.extend(ends),
                     None => return,
                 }
-                pass(near.try_clone().unwrap(), far.try_clone().unwrap(), counted.clone());
-                pass(far, near, counted.clone());
+                copy_bytes(near.try_clone().unwrap(), far.try_clone().unwrap(), counted.clone());
+                copy_bytes(far, near, counted.clone());
             }
         });
         Self { port, bytes, open }
     }
 
-    fn cut(&self) {
+    fn disconnect(&self) {
         for end in self.open.lock().unwrap().take().into_iter().flatten() {
             // Ignore errors: the peer may have closed the connection.
             let _ = end.shutdown(Shutdown::Both);
@@ -45,7 +45,7 @@ impl Proxy {
     }
 }
 
-fn pass(mut from: TcpStream, mut to: TcpStream, bytes: Arc<AtomicU64>) {
+fn copy_bytes(mut from: TcpStream, mut to: TcpStream, bytes: Arc<AtomicU64>) {
     std::thread::spawn(move || {
         let mut buffer = vec![0; 64 << 10];
         while let Ok(length @ 1..) = io::Read::read(&mut from, &mut buffer) {
@@ -59,7 +59,7 @@ fn pass(mut from: TcpStream, mut to: TcpStream, bytes: Arc<AtomicU64>) {
 }
 
 /// In-sync replicas of every partition that `leader` leads.
-fn in_sync_with(cluster: &Cluster, leader: i64) -> Vec<Vec<i64>> {
+fn isrs_led_by(cluster: &Cluster, leader: i64) -> Vec<Vec<i64>> {
     let description = cluster.json("topics describe numbers");
     let partitions = description[0]["partitions"].as_array().unwrap();
     let led = partitions.iter().filter(|it| it["leader"] == leader);
@@ -68,11 +68,12 @@ fn in_sync_with(cluster: &Cluster, leader: i64) -> Vec<Vec<i64>> {
 }
 
 #[test]
-fn a_proxy_between_two_brokers_is_cut_and_only_these_two_miss_each_other() {
+fn a_disconnected_proxy_between_two_brokers_affects_only_those_two() {
     with_cluster(&[SHORT_TIMEOUTS, "replica.lag.time.max.ms=2000"], |cluster| {
         cluster.create_topic("numbers", 6, &[]);
-        let properties =
-            |broker: i64| cluster.data().join(format!("broker-{broker}")).join("server.properties");
+        let properties = |broker: i64| {
+            cluster.data_dir().join(format!("broker-{broker}")).join("server.properties")
+        };
         let of_one = fs::read_to_string(properties(1)).unwrap();
         let (_, replication) = of_one.split_once("REPLICATION://").unwrap();
         let proxy = Proxy::to(replication.lines().next().unwrap().to_owned());
@@ -82,7 +83,7 @@ fn a_proxy_between_two_brokers_is_cut_and_only_these_two_miss_each_other() {
         cluster.json("restart broker 2");
         cluster.wait_until_in_sync();
         eventually("every broker leads", || {
-            [1, 3].iter().all(|leader| !in_sync_with(cluster, *leader).is_empty()).then_some(())
+            [1, 3].iter().all(|leader| !isrs_led_by(cluster, *leader).is_empty()).then_some(())
         });
 
         let before = proxy.bytes.load(Ordering::Relaxed);
@@ -97,12 +98,12 @@ fn a_proxy_between_two_brokers_is_cut_and_only_these_two_miss_each_other() {
             "broker 2 follows through it"
         );
 
-        proxy.cut();
+        proxy.disconnect();
         produce();
         eventually("broker 1 misses broker 2", || {
-            in_sync_with(cluster, 1).iter().any(|isr| !isr.contains(&2)).then_some(())
+            isrs_led_by(cluster, 1).iter().any(|isr| !isr.contains(&2)).then_some(())
         });
-        assert!(in_sync_with(cluster, 3).iter().all(|isr| isr.contains(&2)), "broker 3 does not");
+        assert!(isrs_led_by(cluster, 3).iter().all(|isr| isr.contains(&2)), "broker 3 does not");
         assert_eq!(cluster.status()["brokers"][1]["state"], "running");
     });
 }

@@ -28,7 +28,7 @@ const PRODUCE_VERSION: i16 = 9;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A Produce request for partition 0 with `acks=1`.
-pub(crate) fn one_record(topic: &str, value: &[u8]) -> Bytes {
+pub(crate) fn single_record_request(topic: &str, value: &[u8]) -> Bytes {
     let mut batch = BatchBuilder::new(0);
     batch.push_next(1, None, Some(value));
     let partition =
@@ -43,8 +43,8 @@ pub(crate) fn one_record(topic: &str, value: &[u8]) -> Bytes {
     wire::frame(&request, PRODUCE_VERSION)
 }
 
-pub(crate) fn answer_of(stream: &mut TcpStream) -> ErrorCode {
-    let answer = wire::answer::<ProduceRequest>(stream, PRODUCE_VERSION);
+pub(crate) fn read_produce_error(stream: &mut TcpStream) -> ErrorCode {
+    let answer = wire::read_response::<ProduceRequest>(stream, PRODUCE_VERSION);
     answer.responses[0].partition_responses[0].error_code.into()
 }
 
@@ -61,8 +61,8 @@ fn a_leader_that_was_replaced_acknowledges_nothing_when_it_resumes() {
 
         // Check that the request is valid: the leader acknowledges it before the pause.
         connections[0].set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
-        connections[0].write_all(&one_record("orders", b"before")).unwrap();
-        assert_eq!(answer_of(&mut connections[0]), ErrorCode::None);
+        connections[0].write_all(&single_record_request("orders", b"before")).unwrap();
+        assert_eq!(read_produce_error(&mut connections[0]), ErrorCode::None);
 
         cluster.json(&format!("pause broker {leader}"));
         cluster.wait_for_status("the leader is replaced", |status| {
@@ -70,11 +70,15 @@ fn a_leader_that_was_replaced_acknowledges_nothing_when_it_resumes() {
         });
         for connection in &mut connections {
             connection.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
-            connection.write_all(&one_record("orders", b"zombie")).unwrap();
+            connection.write_all(&single_record_request("orders", b"zombie")).unwrap();
         }
         cluster.json(&format!("resume broker {leader}"));
         for connection in &mut connections {
-            assert_ne!(answer_of(connection), ErrorCode::None, "a zombie acknowledged a record");
+            assert_ne!(
+                read_produce_error(connection),
+                ErrorCode::None,
+                "a zombie acknowledged a record"
+            );
         }
         cluster.wait_until_in_sync();
         let read = cluster.kcat("-C -t orders -o beginning -e -q").success();
@@ -83,7 +87,7 @@ fn a_leader_that_was_replaced_acknowledges_nothing_when_it_resumes() {
 }
 
 #[test]
-fn a_controller_that_was_replaced_decides_nothing_when_it_resumes() {
+fn a_controller_that_was_replaced_commits_nothing_when_it_resumes() {
     with_cluster(&[SHORT_TIMEOUTS], |cluster| {
         cluster.create_topic("orders", 1, &[]);
         let runtime = Runtime::new().unwrap();
@@ -117,7 +121,7 @@ fn connect_to(cluster: &Cluster, controller: i64, runtime: &Runtime) -> Controll
     let status = cluster.status();
     let controllers = status["controllers"].as_array().unwrap();
     let it = controllers.iter().find(|it| it["id"] == controller).unwrap();
-    let secret = Secret::read(&cluster.data().join("secret")).unwrap();
+    let secret = Secret::read(&cluster.data_dir().join("secret")).unwrap();
     let cluster_id = status["cluster_id"].as_str().unwrap();
     let credentials = Credentials::new(Some(&secret), cluster_id, Role::Tool, -1);
     let endpoint = it["endpoint"].as_str().unwrap();

@@ -16,8 +16,8 @@ pub(crate) fn run_lab(verdict: &str, words: &str, arguments: &[&str]) -> (Vec<Va
     let out = tempfile::tempdir().unwrap();
     let lab = janus("lab run -o json --partitions 3 --set load.rate=20 --out")
         .argument(out.path())
-        .words(words);
-    let finished = arguments.iter().fold(lab, Program::argument).limit(LIMIT).run();
+        .split_args(words);
+    let finished = arguments.iter().fold(lab, Program::argument).timeout(LIMIT).run();
     let status = [("pass", 0), ("fail", 1), ("unknown", 3)].into_iter().find(|it| it.0 == verdict);
     assert_eq!(finished.status.code(), status.map(|it| it.1), "{}", finished.stderr);
     let document: Value = serde_json::from_str(&finished.stdout).unwrap();
@@ -41,13 +41,13 @@ fn java(name: &str) -> String {
 
 fn go(name: &str) -> String {
     let build = Program::new("go")
-        .words(&format!("-C clients/applications/go build -o /dev/null ./{name}"));
-    build.variable("CGO_ENABLED", "0").limit(LIMIT).success();
+        .split_args(&format!("-C clients/applications/go build -o /dev/null ./{name}"));
+    build.env("CGO_ENABLED", "0").timeout(LIMIT).success();
     format!("env CGO_ENABLED=0 go -C clients/applications/go run ./{name}")
 }
 
 #[test]
-fn a_lost_response_names_the_setting_and_the_client_id_stays_text() {
+fn a_lost_response_report_names_the_setting_and_escapes_the_client_id() {
     let (runs, out) =
         run_lab("fail", &format!("lost-response {SMALL} -- {} mistaken", python("orders")), &[]);
     let finding = &runs[0]["findings"][0];
@@ -106,7 +106,7 @@ fn an_application_that_was_not_observed_never_passes() {
 
 /// Runs an experiment three times on the buggy version of an application, which must fail with
 /// `cause`, and three times on the corrected version, which must pass.
-fn check_mistake(experiment: &str, command: &str, kind: &str, cause: &str) {
+fn check_bug_is_detected(experiment: &str, command: &str, kind: &str, cause: &str) {
     let words = format!("{experiment} --repeats 3 -- {command}");
     for run in run_lab("fail", &words, &["mistaken"]).0 {
         let finding = &run["findings"][0];
@@ -119,7 +119,7 @@ fn check_mistake(experiment: &str, command: &str, kind: &str, cause: &str) {
 #[ignore = "make soak"]
 fn soak_python_without_idempotence() {
     let experiment = "lost-response --set application.topics=orders";
-    check_mistake(experiment, &python("orders"), "duplicated", "no_idempotence");
+    check_bug_is_detected(experiment, &python("orders"), "duplicated", "no_idempotence");
 }
 
 #[test]
@@ -127,21 +127,21 @@ fn soak_python_without_idempotence() {
 fn soak_python_with_default_timeouts() {
     let experiment = "leader-pause --set application.topics=sensors --set fault.for_sessions=4 \
                       --set limits.write_gap_ms=9000";
-    check_mistake(experiment, &python("sensors"), "slow_write", "long_request_timeout");
+    check_bug_is_detected(experiment, &python("sensors"), "slow_write", "long_request_timeout");
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_go_with_acks_1() {
     let experiment = "leader-cut --set application.topics=payments";
-    check_mistake(experiment, &go("payments"), "lost", "weak_acks");
+    check_bug_is_detected(experiment, &go("payments"), "lost", "weak_acks");
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_go_that_resets_to_the_latest_offset() {
     let experiment = "application-kill --mode zookeeper --set application.input=orders";
-    check_mistake(experiment, &go("audit"), "skipped", "reset_to_latest");
+    check_bug_is_detected(experiment, &go("audit"), "skipped", "reset_to_latest");
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn soak_go_that_resets_to_the_latest_offset() {
 fn soak_java_that_commits_before_processing() {
     let experiment = "application-kill --set application.input=orders --set application.output=shipments \
                       --set application.allow=reprocessed --set fault.at_s=0.5 --set fault.spread_s=0";
-    check_mistake(experiment, &java("Shipping"), "unprocessed", "commit_before_processing");
+    check_bug_is_detected(experiment, &java("Shipping"), "unprocessed", "commit_before_processing");
 }
 
 #[test]
@@ -157,7 +157,12 @@ fn soak_java_that_commits_before_processing() {
 fn soak_java_with_offsets_outside_the_transaction() {
     let experiment = "application-kill --set application.input=orders --set application.output=invoices \
                       --set fault.at_s=0.5";
-    check_mistake(experiment, &java("Billing"), "reprocessed", "offsets_outside_transaction");
+    check_bug_is_detected(
+        experiment,
+        &java("Billing"),
+        "reprocessed",
+        "offsets_outside_transaction",
+    );
 }
 
 #[test]

@@ -16,13 +16,13 @@ const LOAD: &str = "[load]\npartitions = 3\nrate = 20\nmembers = 0\n";
 struct Lab(TempDir);
 
 /// A finished `janus lab run`.
-struct Ran {
+struct FinishedRun {
     status: Option<i32>,
     report: Value,
     directory: PathBuf,
 }
 
-impl Ran {
+impl FinishedRun {
     fn file(&self, name: &str) -> String {
         fs::read_to_string(self.directory.join(name)).unwrap()
     }
@@ -54,7 +54,7 @@ impl Lab {
 
     /// Writes an experiment file with a one-second fault and the settings in `more`. The file name
     /// is deliberately not a valid topic name.
-    fn experiment(&self, fault: &str, more: &str) -> PathBuf {
+    fn write_experiment(&self, fault: &str, more: &str) -> PathBuf {
         let text = format!(
             "about = 'x'\nrepeats = 1\n{LOAD}{more}\n[[fault]]\nat_s = 0.2\nfor_s = 1\n{fault}\n"
         );
@@ -63,7 +63,7 @@ impl Lab {
 
     /// Writes the file that tells `janus lab` how to kill, start and pause the brokers of the
     /// cluster in `data`. Entries in `wrong` replace the working commands.
-    fn description(
+    fn write_cluster_file(
         &self,
         file: &str,
         bootstrap: &str,
@@ -88,7 +88,7 @@ impl Lab {
 
     /// Writes a `janus lab` cluster file with `up` and `down` commands, so that the lab creates and
     /// removes the cluster itself.
-    fn disposable(&self, port: u16, wrong: &[(&str, &str)]) -> PathBuf {
+    fn write_disposable_cluster_file(&self, port: u16, wrong: &[(&str, &str)]) -> PathBuf {
         let bootstrap = [0, 1, 2].map(|it| format!("127.0.0.1:{}", port + it)).join(",");
         let up = format!(
             "JANUS up --detach --controllers 1 --port {port} --set auto.create.topics.enable=false"
@@ -99,27 +99,33 @@ impl Lab {
         let all: Vec<(&str, String)> =
             wrong.chain([("up", up.clone()), ("down", down.into())]).collect();
         let all: Vec<(&str, &str)> = all.iter().map(|(key, it)| (*key, it.as_str())).collect();
-        self.description("system.toml", &bootstrap, &self.0.path().join("outside"), &all)
+        self.write_cluster_file("system.toml", &bootstrap, &self.0.path().join("outside"), &all)
     }
 
     fn command(&self, experiment: &Path, out: &str, words: &str) -> Program {
         let run =
             janus(&format!("lab run {words} -o json --out")).argument(self.0.path().join(out));
-        run.argument(experiment).limit(LIMIT)
+        run.argument(experiment).timeout(LIMIT)
     }
 
-    fn finish(&self, command: Program, out: &str) -> Ran {
+    fn finish(&self, command: Program, out: &str) -> FinishedRun {
         let finished = command.run();
         let report =
             serde_json::from_str(&finished.stdout).unwrap_or_else(|it| panic!("{it}: {finished}"));
-        Ran { status: finished.status.code(), report, directory: self.0.path().join(out) }
+        FinishedRun { status: finished.status.code(), report, directory: self.0.path().join(out) }
     }
 
-    fn run(&self, experiment: &Path, out: &str, words: &str) -> Ran {
+    fn run(&self, experiment: &Path, out: &str, words: &str) -> FinishedRun {
         self.finish(self.command(experiment, out, words), out)
     }
 
-    fn run_beside(&self, experiment: &Path, out: &str, system: &Path, words: &str) -> Ran {
+    fn run_on_external_cluster(
+        &self,
+        experiment: &Path,
+        out: &str,
+        system: &Path,
+        words: &str,
+    ) -> FinishedRun {
         self.run(
             experiment,
             out,
@@ -129,22 +135,24 @@ impl Lab {
 }
 
 #[test]
-fn a_kill_that_does_nothing_is_unknown_and_gets_no_other_clusters_result() {
+fn an_ineffective_kill_is_inconclusive_and_results_are_per_cluster() {
     with_cluster_in(Mode::Raft, &[SHORT_TIMEOUTS], |cluster| {
         let lab = Lab::new();
-        let describe =
-            |file, wrong: &[_]| lab.description(file, &cluster.bootstrap, &cluster.data(), wrong);
+        let describe = |file, wrong: &[_]| {
+            lab.write_cluster_file(file, &cluster.bootstrap, &cluster.data_dir(), wrong)
+        };
         let idle = describe("idle.toml", &[("kill", "true"), ("start", "true")]);
         let honest = describe("honest.toml", &[]);
-        let experiment = lab.experiment("kill = 'leader 0'", "");
-        let ran = lab.run_beside(&experiment, "out", &idle, "");
+        let experiment = lab.write_experiment("kill = 'leader 0'", "");
+        let ran = lab.run_on_external_cluster(&experiment, "out", &idle, "");
         ran.assert("unknown", "still responded");
         assert!(!ran.file("report.html").contains("Every fault took effect"));
         assert!(ran.file("junit.xml").contains("<error type=\"unknown\""));
         let setup = &ran.report["systems"][0]["setup"];
         assert_eq!([&setup["brokers"], &setup["replication_factor"]], [3, 3], "{setup}");
         let beside = format!("--mode none --yes --beside {}", honest.display());
-        let resumed = lab.command(&experiment, "out", &beside).words("--resume").run().failure(2);
+        let resumed =
+            lab.command(&experiment, "out", &beside).split_args("--resume").run().failure(2);
         assert!(resumed.contains("a different cluster description"), "{resumed}");
         let both = lab.command(&experiment, "both", &format!("{beside},{}", idle.display()));
         assert!(both.run().failure(2).contains("the same name"));
@@ -156,9 +164,9 @@ fn a_kill_that_does_nothing_is_unknown_and_gets_no_other_clusters_result() {
 }
 
 #[test]
-fn an_impossible_experiment_is_unknown_and_starts_no_cluster() {
+fn an_impossible_experiment_is_inconclusive_and_starts_no_cluster() {
     let lab = Lab::new();
-    let staging = lab.description("staging.toml", "127.0.0.1:1", lab.0.path(), &[]);
+    let staging = lab.write_cluster_file("staging.toml", "127.0.0.1:1", lab.0.path(), &[]);
     let beside = format!("--yes --beside {}", staging.display());
     let cases = [
         ("cut = 'leader 0'", beside.as_str(), "network fault injection"),
@@ -171,7 +179,7 @@ fn an_impossible_experiment_is_unknown_and_starts_no_cluster() {
         ("kill = 'transaction coordinator'", "", "load.transaction_ms"),
     ];
     for (out, (fault, words, reason)) in cases.into_iter().enumerate() {
-        let ran = lab.run(&lab.experiment(fault, ""), &out.to_string(), words);
+        let ran = lab.run(&lab.write_experiment(fault, ""), &out.to_string(), words);
         assert_eq!((ran.status, &ran.report["runs"]), (Some(3), &json!([])), "{fault}");
         assert!(ran.report["left_out"].to_string().contains(reason), "{:#}", ran.report);
         assert!(ran.file("junit.xml").contains("<error type=\"unknown\""));
@@ -184,7 +192,8 @@ fn a_short_fault_does_not_end_a_longer_one_and_the_group_is_timed() {
     let more = "profile = 'default'\n[cluster]\nbrokers = 1\ncontrollers = 1\n\
                 [limits]\nread_gap_ms = 2500\n\
                 [[fault]]\nat_s = 0\npause = 'group coordinator'\nfor_s = 4";
-    let ran = lab.run(&lab.experiment("pause = 'broker 1'", more), "out", "--set load.members=1");
+    let ran =
+        lab.run(&lab.write_experiment("pause = 'broker 1'", more), "out", "--set load.members=1");
     ran.assert("fail", "the consumer group stalled");
     assert!(ran.report["runs"][0]["write_gap_ms"].as_f64() > Some(2500.0), "{:#}", ran.report);
     assert_eq!(ran.report["events"].to_string().matches("restored").count(), 1);
@@ -215,7 +224,7 @@ fn a_sweep_applies_each_value_and_the_page_shows_the_real_topic() {
     let lab = Lab::new();
     let sweep = "acks = 1\n[cluster]\nbrokers = 2\ncontrollers = 1\nidle_partitions = 10\n\
                  [sweep]\nsetting = 'load.replication_factor'\nvalues = [1, 2]";
-    let ran = lab.run(&lab.experiment("pause = 'leader 0'", sweep), "out", "--mode raft");
+    let ran = lab.run(&lab.write_experiment("pause = 'leader 0'", sweep), "out", "--mode raft");
     assert_eq!((ran.status, &ran.report["verdict"]), (Some(0), &json!("pass")), "{:#}", ran.report);
     for replicas in [1, 2] {
         let page = ran.file(&format!("{replicas}-{replicas}/report.html"));
@@ -264,7 +273,7 @@ fn soak_no_fault_that_misses_its_target_passes() {
     ];
     for (fault, wrong, reason) in cases {
         let lab = Lab::new();
-        let experiment = lab.experiment(fault, "");
+        let experiment = lab.write_experiment(fault, "");
         if fault == restart {
             fs::write(
                 &experiment,
@@ -272,22 +281,37 @@ fn soak_no_fault_that_misses_its_target_passes() {
             )
             .unwrap();
         }
-        lab.run_beside(&experiment, "out", &lab.disposable(23_000, wrong), "")
-            .assert("unknown", reason);
+        lab.run_on_external_cluster(
+            &experiment,
+            "out",
+            &lab.write_disposable_cluster_file(23_000, wrong),
+            "",
+        )
+        .assert("unknown", reason);
     }
 }
 
 #[test]
 #[ignore = "make soak"]
-fn soak_no_start_that_wipes_data_passes() {
+fn soak_a_start_command_that_wipes_data_never_passes() {
     let wipe =
         "find outside/broker-{id} -path '*/lab-*' -name '0*' -delete; JANUS start broker {id}";
     let lab = Lab::new();
-    let system = lab.disposable(24_000, &[("start", wipe)]);
-    lab.run_beside(&lab.experiment("kill = 'brokers'", ""), "wiped", &system, "")
-        .assert("fail", "");
-    let system = lab.disposable(24_000, &[("start", "DOWN; UP")]);
-    let ran = lab.run_beside(&lab.experiment("kill = 'leader 0'", ""), "empty", &system, "");
+    let system = lab.write_disposable_cluster_file(24_000, &[("start", wipe)]);
+    lab.run_on_external_cluster(
+        &lab.write_experiment("kill = 'brokers'", ""),
+        "wiped",
+        &system,
+        "",
+    )
+    .assert("fail", "");
+    let system = lab.write_disposable_cluster_file(24_000, &[("start", "DOWN; UP")]);
+    let ran = lab.run_on_external_cluster(
+        &lab.write_experiment("kill = 'leader 0'", ""),
+        "empty",
+        &system,
+        "",
+    );
     ran.assert("fail", "no longer exists");
     let run = &ran.report["runs"][0];
     assert!(run["lost"] == run["acknowledged"] && run["lost"] != 0, "{run:#}");
@@ -295,20 +319,20 @@ fn soak_no_start_that_wipes_data_passes() {
 
 #[test]
 #[ignore = "make soak"]
-fn soak_an_honest_description_passes_and_its_printed_command_reproduces_a_failure() {
+fn soak_a_correct_cluster_file_passes_and_the_printed_command_reproduces_a_failure() {
     let lab = Lab::new();
     let name = ("name", "Kafka <staging> <img src=x onerror=window.hit=1>");
     let background =
         format!("{}/janus-broker outside/broker-{{id}}/server.properties &", binaries().display());
-    let system = lab.disposable(25_000, &[name]);
+    let system = lab.write_disposable_cluster_file(25_000, &[name]);
     for (out, fault) in [("killed", "kill = 'leader 0'"), ("paused", "pause = 'leader 0'")] {
-        let ran = lab.run_beside(&lab.experiment(fault, ""), out, &system, "");
+        let ran = lab.run_on_external_cluster(&lab.write_experiment(fault, ""), out, &system, "");
         ran.assert("pass", "");
         assert!(!ran.file("report.html").contains("<img"));
         assert_eq!(ran.report["systems"][0]["setup"]["controllers"], 1);
     }
-    let limited = lab.experiment("kill = 'leader 0'", "[limits]\nwrite_gap_ms = 1");
-    let ran = lab.run_beside(
+    let limited = lab.write_experiment("kill = 'leader 0'", "[limits]\nwrite_gap_ms = 1");
+    let ran = lab.run_on_external_cluster(
         &limited,
         "limited",
         &system,
@@ -322,17 +346,23 @@ fn soak_an_honest_description_passes_and_its_printed_command_reproduces_a_failur
         ran.report["runs"][0]["command"].as_str().unwrap(),
         lab.0.path().display()
     );
-    let again = lab.finish(Program::new("sh").words("-c").argument(line).limit(LIMIT), "again");
+    let again =
+        lab.finish(Program::new("sh").split_args("-c").argument(line).timeout(LIMIT), "again");
     again.assert("fail", "exceeding the limit of 1 ms");
     assert_eq!(again.file("run.json"), ran.file("run.json").replace("my test", "experiment"));
     assert_eq!(again.file("systems.json"), ran.file("systems.json"));
     // Save the broker's pid to kill it later, because `janus down` does not stop a broker that this
     // custom start command launched.
     let start = format!("{background} echo $! > started");
-    let system = lab.disposable(25_000, &[("start", &start)]);
-    let ran = lab.run_beside(&lab.experiment("kill = 'leader 0'", ""), "background", &system, "");
+    let system = lab.write_disposable_cluster_file(25_000, &[("start", &start)]);
+    let ran = lab.run_on_external_cluster(
+        &lab.write_experiment("kill = 'leader 0'", ""),
+        "background",
+        &system,
+        "",
+    );
     let started = fs::read_to_string(lab.0.path().join("started")).unwrap();
-    Program::new("sh").words("-c").argument(format!("kill -9 {started}")).run();
+    Program::new("sh").split_args("-c").argument(format!("kill -9 {started}")).run();
     ran.assert("pass", "");
 }
 
@@ -340,8 +370,8 @@ fn soak_an_honest_description_passes_and_its_printed_command_reproduces_a_failur
 #[ignore = "make soak"]
 fn soak_real_loss_fails_and_a_single_broker_passes() {
     let lab = Lab::new();
-    lab.run(&lab.experiment("unplug = 'brokers'", ""), "unplugged", "").assert("fail", "");
-    let one = lab.experiment("kill = 'broker 1'", "[cluster]\nbrokers = 1\ncontrollers = 1");
+    lab.run(&lab.write_experiment("unplug = 'brokers'", ""), "unplugged", "").assert("fail", "");
+    let one = lab.write_experiment("kill = 'broker 1'", "[cluster]\nbrokers = 1\ncontrollers = 1");
     let ran = lab.run(&one, "one", "");
     ran.assert("pass", "");
     assert!(ran.file("report.html").contains("1 broker, 1 controller,"));

@@ -17,7 +17,7 @@ fn with_relaxed_limit(experiment: &str) -> String {
 }
 
 #[test]
-fn a_leader_is_killed_in_both_modes_and_the_report_says_so() {
+fn a_leader_is_killed_and_reported_in_both_modes() {
     let folder = tempfile::tempdir().unwrap();
     let (file, out) = (folder.path().join("leader-kill.toml"), folder.path().join("out"));
     let experiment = fs::read_to_string("../tools/lab/experiments/leader-kill.toml").unwrap();
@@ -57,14 +57,14 @@ fn a_leader_is_killed_in_both_modes_and_the_report_says_so() {
 }
 
 #[test]
-fn an_interrupted_run_stops_every_server_and_writes_what_it_has() {
+fn an_interrupted_run_stops_every_server_and_writes_a_partial_report() {
     let folder = tempfile::tempdir().unwrap();
     let out = folder.path().join("out");
     let temporary = folder.path().join("tmp");
     fs::create_dir(&temporary).unwrap();
     let run = janus("lab run zombie --out")
         .argument(&out)
-        .variable("TMPDIR", temporary.to_str().unwrap())
+        .env("TMPDIR", temporary.to_str().unwrap())
         .start();
     let servers = || {
         let clusters = fs::read_dir(&temporary).unwrap();
@@ -77,12 +77,12 @@ fn an_interrupted_run_stops_every_server_and_writes_what_it_has() {
     };
     let running = eventually("a broker is paused", || {
         let servers = servers();
-        servers.iter().any(|server| state(server) == Some('T')).then_some(servers)
+        servers.iter().any(|server| process_state(server) == Some('T')).then_some(servers)
     });
     run.interrupt();
     let (status, _) = run.finish();
     assert_eq!(status.code(), Some(3), "nothing was judged");
-    assert!(running.len() == 6 && running.iter().all(|server| state(server).is_none()));
+    assert!(running.len() == 6 && running.iter().all(|server| process_state(server).is_none()));
     let document: Value =
         serde_json::from_slice(&fs::read(out.join("report.json")).unwrap()).unwrap();
     assert_eq!((&document["interrupted"], &document["verdict"]), (&true.into(), &"unknown".into()));
@@ -91,7 +91,7 @@ fn an_interrupted_run_stops_every_server_and_writes_what_it_has() {
 }
 
 /// The state of a process, as proc(5) names it; `None` when it has ended.
-fn state(server: &Value) -> Option<char> {
+fn process_state(server: &Value) -> Option<char> {
     let stat = fs::read_to_string(format!("/proc/{}/stat", server["pid"])).ok()?;
     stat.rsplit_once(") ")?.1.chars().next()
 }
@@ -114,13 +114,13 @@ fn an_experiment_that_follows_the_comments_of_the_template_runs() {
 }
 
 #[test]
-fn an_interrupted_run_gives_somebodys_cluster_back_whole() {
+fn an_interrupted_run_leaves_an_existing_cluster_healthy() {
     with_cluster_in(Mode::Raft, &[SHORT_TIMEOUTS], |cluster| {
         let folder = tempfile::tempdir().unwrap();
         let description = folder.path().join("ours.toml");
         let janus_binary = std::env::var("JANUS_BIN_DIR").unwrap() + "/janus";
         let command = |word: &str| {
-            let data = cluster.data();
+            let data = cluster.data_dir();
             format!("{word} = \"{janus_binary} {word} broker {{id}} --data {}\"\n", data.display())
         };
         let commands: String = ["kill", "start", "pause", "resume"].map(command).concat();
@@ -138,16 +138,16 @@ fn an_interrupted_run_gives_somebodys_cluster_back_whole() {
             refused.contains("Ours is an existing cluster. Inject faults into its servers?"),
             "{refused}"
         );
-        let run = run().words("--yes").start();
+        let run = run().split_args("--yes").start();
         let brokers = || cluster.status()["brokers"].as_array().unwrap().clone();
         eventually("a broker is paused", || {
-            brokers().iter().any(|broker| state(broker) == Some('T')).then_some(())
+            brokers().iter().any(|broker| process_state(broker) == Some('T')).then_some(())
         });
         assert!(cluster.json("topics list").to_string().contains("lab-zombie-1"));
         run.interrupt();
         let (status, _) = run.finish();
         assert_eq!(status.code(), Some(3), "nothing was judged");
-        assert!(brokers().iter().all(|broker| ![None, Some('T')].contains(&state(broker))));
+        assert!(brokers().iter().all(|broker| ![None, Some('T')].contains(&process_state(broker))));
         cluster.wait_until_in_sync();
         // Poll, because the broker that was paused may briefly still list the deleted topic.
         eventually("its topic is deleted", || {
@@ -182,8 +182,7 @@ fn soak_campaigns_keep_a_table_of_what_has_passed_so_far() {
     assert!(status.code().is_some(), "it ends in order");
 }
 
-/// Each mutant (deliberate bug), an experiment that triggers it, and the violation that the checker
-/// must report.
+/// Each mutant, an experiment that triggers it, and the violation that the checker must report.
 const MISTAKES: [(&str, &str, &str); 3] = [
     // The followers are paused, which leaves the leader below `min.insync.replicas`. The leader is
     // then killed, and a resumed follower takes over.
@@ -218,8 +217,8 @@ const MISTAKES: [(&str, &str, &str); 3] = [
         "replicas_differ",
     ),
 ];
-/// How many lab runs may be needed to detect a mutant (deliberate bug). A run detects it only if a
-/// record is in flight when the fault occurs.
+/// How many lab runs may be needed to detect a mutant. A run detects it only if a record is in
+/// flight when the fault occurs.
 const MISTAKE_RUNS: u32 = 10;
 
 #[test]
@@ -240,9 +239,9 @@ fn a_cluster_that_is_wrong_on_purpose_fails_and_the_record_is_named() {
         let run = |seed: u32, made: &str| {
             let out = folder.path().join(format!("{mistake}-{seed}"));
             let run = janus(&format!("lab run --seed {seed} -o json --out")).argument(out);
-            let run = run.argument(&file).variable("JANUS_MISTAKE", made);
-            let run = run.variable("JANUS_BIN_DIR", folder.path().to_str().unwrap());
-            let finished = run.limit(Duration::from_secs(300)).run();
+            let run = run.argument(&file).env("JANUS_MISTAKE", made);
+            let run = run.env("JANUS_BIN_DIR", folder.path().to_str().unwrap());
+            let finished = run.timeout(Duration::from_secs(300)).run();
             let document: Value = serde_json::from_str(&finished.stdout)
                 .unwrap_or_else(|error| panic!("{error}: {finished}"));
             (finished.status.code(), document["runs"][0].clone())

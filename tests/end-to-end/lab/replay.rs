@@ -45,7 +45,7 @@ pub(crate) fn check_replay(page: &Path) {
     browser.click("#replay-back");
     assert_eq!(text("#replay"), at_fault);
     assert!(at_fault.contains("its process has exited"), "{at_fault}");
-    browser.picture(360, true);
+    browser.screenshot(360, true);
     assert!(browser.evaluate("document.documentElement.scrollWidth").as_u64() <= Some(360));
 }
 

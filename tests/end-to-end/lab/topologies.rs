@@ -16,7 +16,7 @@ fn an_isolated_zookeeper_leader_is_replaced() {
 }
 
 #[test]
-fn distance_delays_writes_and_a_latency_limit_fails_the_run() {
+fn link_latency_delays_writes_and_a_latency_limit_fails_the_run() {
     let words = "clock-skew --repeats 1 --set load.members=0 --set topology.regions=a,b,c \
                  --set topology.delay_ms=20 --set limits.write_p99_ms=39";
     let (runs, _) = run_lab("fail", words, &[]);
@@ -32,7 +32,7 @@ fn distance_delays_writes_and_a_latency_limit_fails_the_run() {
 
 #[test]
 #[ignore = "make soak"]
-fn soak_every_link_of_every_system_has_its_distance() {
+fn soak_every_link_of_every_system_has_its_configured_latency() {
     for run in run_lab("pass", &format!("region-cut {ALL_SYSTEMS}"), &[]).0 {
         let links = run["latency"]["links"].as_array().unwrap();
         let ms = |link: &Value, field: &str| link[field].as_f64().unwrap();

@@ -7,7 +7,7 @@ use tests::{Cluster, Mode, eventually, with_cluster};
 
 use crate::modes::znodes::zk_cli;
 
-fn other(mode: Mode) -> Mode {
+fn other_mode(mode: Mode) -> Mode {
     if mode == Mode::Raft { Mode::ZooKeeper } else { Mode::Raft }
 }
 
@@ -17,7 +17,7 @@ fn metadata_is_exported_compared_verified_watched_and_imported() {
         cluster.create_topic("orders", 3, &["retention.ms=86400000"]);
         cluster.json("config set broker default log.retention.ms=7200000");
         cluster.wait_until_in_sync();
-        let export = cluster.folder().join("export.json");
+        let export = cluster.scratch_dir().join("export.json");
         let export = export.display();
         // Wait for all three controllers to register. Standbys do so only after they have
         // discovered the active controller.
@@ -30,7 +30,7 @@ fn metadata_is_exported_compared_verified_watched_and_imported() {
         assert_eq!(cluster.janus("metadata export").success(), text, "nothing has changed");
 
         // Check that a mode switch leaves the metadata unchanged.
-        cluster.json(&format!("mode switch --to {}", other(cluster.mode)));
+        cluster.json(&format!("mode switch --to {}", other_mode(cluster.mode)));
         assert_eq!(
             cluster.json(&format!("metadata diff {export}")),
             json!({ "equal": true, "differences": [] })
@@ -58,7 +58,7 @@ fn metadata_is_exported_compared_verified_watched_and_imported() {
         assert_eq!(diff["differences"].as_array().unwrap().len(), 1, "{diff}");
 
         if cluster.status()["mode"] == "zookeeper" {
-            a_foreign_edit_is_found(cluster);
+            verify_detects_an_external_znode_edit(cluster);
         }
         let refused = cluster.janus(&format!("metadata import {export}")).run();
         assert!(refused.status.success(), "an import that is repeated changes nothing: {refused}");
@@ -75,7 +75,7 @@ fn metadata_is_exported_compared_verified_watched_and_imported() {
     });
 }
 
-fn a_foreign_edit_is_found(cluster: &Cluster) {
+fn verify_detects_an_external_znode_edit(cluster: &Cluster) {
     let value = r#"{"version":1,"config":{"retention.ms":"7"}}"#;
     zk_cli(cluster, &format!("set /config/topics/orders {value}"));
     let verified = cluster.janus("metadata verify").run();

@@ -8,10 +8,10 @@ use tests::{
     Cluster, FULL_ENSEMBLE, Mode, SHORT_TIMEOUTS, eventually, report, with_cluster, with_cluster_in,
 };
 
-use crate::support::load::{assert_nothing_broken, under_load, wait_until_it_flows};
+use crate::support::load::{assert_no_violations, under_load, wait_for_acknowledgements};
 
 /// The servers that hold the metadata, except for one surviving controller.
-fn victims(cluster: &Cluster) -> Vec<String> {
+fn store_servers_to_lose(cluster: &Cluster) -> Vec<String> {
     let (kind, ids) = match cluster.mode {
         Mode::Raft => ("controller", 102..=103),
         Mode::ZooKeeper => ("zookeeper", 1..=3),
@@ -22,7 +22,7 @@ fn victims(cluster: &Cluster) -> Vec<String> {
 /// Renames each server's directory `from` to `to`, to simulate losing a disk or getting it back.
 fn move_disks(cluster: &Cluster, servers: &[String], from: &str, to: &str) {
     for server in servers {
-        let folder = cluster.data().join(server.replace(' ', "-"));
+        let folder = cluster.data_dir().join(server.replace(' ', "-"));
         fs::rename(folder.join(from), folder.join(to)).unwrap();
     }
 }
@@ -35,7 +35,7 @@ fn topics(cluster: &Cluster) -> Vec<String> {
 
 #[test]
 #[ignore = "make soak"]
-fn soak_a_cluster_goes_on_without_its_store_which_takes_nothing_over_when_it_returns() {
+fn soak_a_cluster_recovers_from_a_lost_store_and_ignores_it_when_it_returns() {
     with_cluster(&[SHORT_TIMEOUTS, FULL_ENSEMBLE], |cluster| {
         cluster.create_topic("before", 3, &["retention.ms=86400000"]);
         let command = match cluster.mode {
@@ -45,7 +45,7 @@ fn soak_a_cluster_goes_on_without_its_store_which_takes_nothing_over_when_it_ret
         let refused = cluster.janus(command).run().failure(1);
         assert!(refused.contains("nothing is lost"), "{refused}");
 
-        let victims = victims(cluster);
+        let victims = store_servers_to_lose(cluster);
         let load = under_load(cluster, |load| {
             let known = cluster.status();
             load.mark_fault("the store is lost");
@@ -68,7 +68,7 @@ fn soak_a_cluster_goes_on_without_its_store_which_takes_nothing_over_when_it_ret
                 from.starts_with("broker"),
                 "brokers know everything that was answered: {from}"
             );
-            wait_until_it_flows(load);
+            wait_for_acknowledgements(load);
             cluster.create_topic("after", 3, &[]);
             cluster.wait_for_status("all partitions are led", |status| status["offline"] == 0);
 
@@ -91,9 +91,9 @@ fn soak_a_cluster_goes_on_without_its_store_which_takes_nothing_over_when_it_ret
             cluster.create_topic("later", 3, &[]);
             let mode = cluster.json("mode status");
             assert_eq!((&mode["mode"], &mode["generation"]), (&json!("raft"), &json!(3)), "{mode}");
-            wait_until_it_flows(load);
+            wait_for_acknowledgements(load);
         });
-        assert_nothing_broken(&load);
+        assert_no_violations(&load);
         assert_eq!(topics(cluster), ["after", "before", "later", "orders"]);
         let before = cluster.json("topics describe before");
         assert!(before.to_string().contains("86400000"), "{before}");
@@ -127,13 +127,13 @@ fn soak_an_ensemble_that_comes_back_empty_is_not_taken_for_a_new_cluster() {
         cluster.expect_error("has lost the metadata");
         cluster.create_topic("orders", 1, &[]);
         cluster.kcat("-P -t orders -X acks=all").input("a record\n").success();
-        let ensemble = victims(cluster);
+        let ensemble = store_servers_to_lose(cluster);
         for server in &ensemble {
             cluster.json(&format!("kill {server}"));
         }
         move_disks(cluster, &ensemble, "data", "lost");
         for server in &ensemble {
-            let folder = cluster.data().join(server.replace(' ', "-"));
+            let folder = cluster.data_dir().join(server.replace(' ', "-"));
             fs::create_dir(folder.join("data")).unwrap();
             fs::copy(folder.join("lost/myid"), folder.join("data/myid")).unwrap();
             cluster.json(&format!("start --no-wait {server}"));
@@ -155,7 +155,7 @@ fn soak_an_ensemble_that_comes_back_empty_is_not_taken_for_a_new_cluster() {
 /// `janus mode recover` must refuse to run while the standbys are only waiting for a paused
 /// controller's ZooKeeper session to expire.
 #[test]
-fn a_controller_that_is_only_silent_is_not_taken_for_a_lost_store() {
+fn a_paused_controller_is_not_mistaken_for_a_lost_store() {
     with_cluster_in(
         Mode::ZooKeeper,
         &[SHORT_TIMEOUTS, "zookeeper.session.timeout.ms=30000"],
@@ -172,7 +172,7 @@ fn a_controller_that_is_only_silent_is_not_taken_for_a_lost_store() {
 
 /// Recovers the raft quorum from the only surviving controller, whose metadata lacks a newer topic.
 #[test]
-fn topics_that_the_recovered_copy_does_not_know_are_set_aside() {
+fn topics_missing_from_the_recovered_metadata_become_strays() {
     with_cluster_in(Mode::Raft, &[SHORT_TIMEOUTS], |cluster| {
         cluster.create_topic("before", 1, &[]);
         cluster.json("stop controller 101");

@@ -16,21 +16,21 @@ const REJECTED: &str = "metadata store rejected";
 /// Settings for a cluster at the latest feature level, and for one at the first.
 const LEVELS: [&[&str]; 2] = [&[], &["--feature janus.version=1"]];
 
-fn each(cluster: &Cluster, command: &str, servers: &[&str]) {
+fn run_on_each(cluster: &Cluster, command: &str, servers: &[&str]) {
     for server in servers {
         cluster.json(&format!("{command} {server}"));
     }
 }
 
 fn path(cluster: &Cluster, server: &str, name: &str) -> PathBuf {
-    cluster.data().join(server.replace(' ', "-")).join(name)
+    cluster.data_dir().join(server.replace(' ', "-")).join(name)
 }
 
 fn records() -> String {
     (0..100).map(|number| format!("{number}\n")).collect()
 }
 
-fn fill(cluster: &Cluster, topic: &str) {
+fn create_and_fill_topic(cluster: &Cluster, topic: &str) {
     cluster.expect_error(REJECTED);
     cluster.create_topic(topic, 1, &[]);
     cluster.janus(&format!("produce {topic}")).input(records()).success();
@@ -51,7 +51,7 @@ fn replace_controller_disks(cluster: &Cluster) {
     }
 }
 
-fn reports(status: &Value, kind: &str) -> bool {
+fn reports_rejected_store(status: &Value, kind: &str) -> bool {
     let problem = status["problems"][0].as_str().unwrap_or_default();
     status["health"] == "failing"
         && problem.starts_with(&format!("{REJECTED} as {kind}"))
@@ -61,7 +61,8 @@ fn reports(status: &Value, kind: &str) -> bool {
 /// Asserts that local and remote `janus status`, and every server's `/readyz` and metrics, report
 /// that the metadata store was rejected.
 pub(crate) fn assert_rejected(cluster: &Cluster, kind: &str) {
-    let status = cluster.wait_for_status("the store is rejected", |it| reports(it, kind));
+    let status =
+        cluster.wait_for_status("the store is rejected", |it| reports_rejected_store(it, kind));
     for server in ["brokers", "controllers"].iter().flat_map(|it| status[it].as_array().unwrap()) {
         let address = server["metrics"].as_str().unwrap();
         eventually("the server is not ready", || {
@@ -76,12 +77,12 @@ pub(crate) fn assert_rejected(cluster: &Cluster, kind: &str) {
         let remote = janus(&format!("--bootstrap {} status -o json", cluster.bootstrap)).run();
         let status: Value = serde_json::from_str(&remote.stdout).ok()?;
         let all_up = status["controllers"].as_array()?.iter().all(|it| it["role"] != "down");
-        (reports(&status, kind) && all_up).then_some(())
+        (reports_rejected_store(&status, kind) && all_up).then_some(())
     });
 }
 
 fn lose_the_store(cluster: &Cluster) {
-    fill(cluster, "orders");
+    create_and_fill_topic(cluster, "orders");
     if cluster.mode == Mode::ZooKeeper {
         cluster.expect_error("has lost the metadata");
         cluster.json("kill zookeeper 1");
@@ -89,12 +90,12 @@ fn lose_the_store(cluster: &Cluster) {
         cluster.json("start --no-wait zookeeper 1");
         assert_rejected(cluster, "empty");
     }
-    each(cluster, "kill", CONTROLLERS);
+    run_on_each(cluster, "kill", CONTROLLERS);
     replace_controller_disks(cluster);
-    each(cluster, "start --no-wait", CONTROLLERS);
+    run_on_each(cluster, "start --no-wait", CONTROLLERS);
     assert_rejected(cluster, "empty");
-    each(cluster, "kill", BROKERS);
-    each(cluster, "start --no-wait", BROKERS);
+    run_on_each(cluster, "kill", BROKERS);
+    run_on_each(cluster, "start --no-wait", BROKERS);
     assert_rejected(cluster, "empty");
     cluster.json("mode recover --yes");
     assert_intact(cluster, "orders");
@@ -120,20 +121,21 @@ fn with_mistyped_chroot(cluster: &Cluster, test: impl FnOnce()) {
         let line = text.lines().find(|line| line.starts_with("zookeeper.connect=")).unwrap();
         fs::write(file, text.replace(line, &format!("{line}/janos"))).unwrap();
     }
-    each(cluster, "start --no-wait", CONTROLLERS);
+    run_on_each(cluster, "start --no-wait", CONTROLLERS);
     test();
-    each(cluster, "stop", CONTROLLERS);
+    run_on_each(cluster, "stop", CONTROLLERS);
     files.iter().for_each(|(text, file)| fs::write(file, text).unwrap());
 }
 
 fn mistype_the_chroot(cluster: &Cluster) {
-    fill(cluster, "orders");
-    each(cluster, "stop", BROKERS);
-    each(cluster, "stop", CONTROLLERS);
+    create_and_fill_topic(cluster, "orders");
+    run_on_each(cluster, "stop", BROKERS);
+    run_on_each(cluster, "stop", CONTROLLERS);
     with_mistyped_chroot(cluster, || {
         // Controllers that were active before must reject the empty chroot instead of creating a
         // new cluster in it, even if no broker runs.
-        let status = cluster.wait_for_status("the store is rejected", |it| reports(it, "empty"));
+        let status = cluster
+            .wait_for_status("the store is rejected", |it| reports_rejected_store(it, "empty"));
         let problem = status["store_problem"].as_str().unwrap();
         assert!(problem.contains("no cluster id") && problem.contains("/janos"), "{problem}");
     });
@@ -146,11 +148,11 @@ fn mistype_the_chroot(cluster: &Cluster) {
     }
     with_mistyped_chroot(cluster, || {
         cluster.active_controller();
-        each(cluster, "start --no-wait", BROKERS);
+        run_on_each(cluster, "start --no-wait", BROKERS);
         assert_rejected(cluster, "empty");
         assert!(cluster.log_dir(1).join(".kafka_cleanshutdown").exists());
     });
-    each(cluster, "start --no-wait", CONTROLLERS);
+    run_on_each(cluster, "start --no-wait", CONTROLLERS);
     assert_intact(cluster, "orders");
 }
 
@@ -176,14 +178,14 @@ fn soak_a_restored_backup_serves_only_after_a_recovery() {
     let restore = |cluster: &Cluster| {
         let store = if cluster.mode == Mode::Raft { CONTROLLERS } else { &["zookeeper 1"] };
         let restart_with_copy = |from, to| {
-            each(cluster, "kill", store);
+            run_on_each(cluster, "kill", store);
             store.iter().for_each(|it| copy(&path(cluster, it, from), &path(cluster, it, to)));
-            each(cluster, "start --no-wait", store);
+            run_on_each(cluster, "start --no-wait", store);
         };
-        fill(cluster, "orders");
+        create_and_fill_topic(cluster, "orders");
         restart_with_copy("data", "backup");
         cluster.wait_until_in_sync();
-        fill(cluster, "newer");
+        create_and_fill_topic(cluster, "newer");
         restart_with_copy("backup", "data");
         assert_rejected(cluster, "");
         cluster.json("mode recover --yes");
@@ -195,9 +197,9 @@ fn soak_a_restored_backup_serves_only_after_a_recovery() {
 
 #[test]
 #[ignore = "make soak"]
-fn soak_edited_znodes_do_not_serve() {
+fn soak_a_store_with_edited_znodes_is_rejected() {
     let edit = |cluster: &Cluster| {
-        fill(cluster, "orders");
+        create_and_fill_topic(cluster, "orders");
         cluster.expect_error("/config/topics/orders cannot be read");
         let configure = |value| zk_cli(cluster, &format!("set /config/topics/orders {value}"));
         for edited in [r#"{"version":1,"config":{"retention.ms":"1"}}"#, "malformed"] {
@@ -212,10 +214,10 @@ fn soak_edited_znodes_do_not_serve() {
             configure(r#"{"version":1,"config":{}}"#);
             assert_intact(cluster, "orders");
         }
-        each(cluster, "kill", CONTROLLERS);
+        run_on_each(cluster, "kill", CONTROLLERS);
         zk_cli(cluster, "deleteall /brokers/topics/orders");
         replace_controller_disks(cluster);
-        each(cluster, "start --no-wait", CONTROLLERS);
+        run_on_each(cluster, "start --no-wait", CONTROLLERS);
         assert_rejected(cluster, "edited");
         cluster.json("mode recover --yes");
         assert_intact(cluster, "orders");

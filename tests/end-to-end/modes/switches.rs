@@ -16,9 +16,9 @@ use kafka::messages::{CreateTopicsRequest, DeleteTopicsRequest};
 use kafka::{ErrorCode, Request};
 use lab::load::{Load, LoadOptions};
 use serde_json::Value;
-use tests::{Cluster, Mode, eventually, janus, report, sized, with_cluster};
+use tests::{Cluster, Mode, eventually, janus, quick_or_soak, report, with_cluster};
 
-use crate::support::load::{assert_nothing_broken, under, wait_until_it_flows};
+use crate::support::load::{assert_no_violations, under_custom_load, wait_for_acknowledgements};
 
 /// How many seconds the load runs before the first mode switch, as a baseline.
 const QUIET_SECONDS: u64 = 3;
@@ -30,20 +30,20 @@ const CHANGES_INTERVAL: Duration = Duration::from_millis(100);
 /// The test keeps one in this many of the topics that it creates, and deletes the others.
 const TOPICS_FOR_EACH_THAT_STAYS: usize = 5;
 
-fn other(mode: Mode) -> Mode {
+fn other_mode(mode: Mode) -> Mode {
     match mode {
         Mode::Raft => Mode::ZooKeeper,
         Mode::ZooKeeper => Mode::Raft,
     }
 }
 
-fn switches() -> usize {
+fn switch_count() -> usize {
     let given = std::env::var("JANUS_SWITCHES").ok();
-    given.map_or(sized(2, 4), |given| given.parse().expect("JANUS_SWITCHES is a number"))
+    given.map_or(quick_or_soak(2, 4), |given| given.parse().expect("JANUS_SWITCHES is a number"))
 }
 
 /// The process IDs of all brokers and controllers.
-fn processes(cluster: &Cluster) -> Vec<Value> {
+fn server_pids(cluster: &Cluster) -> Vec<Value> {
     let status = cluster.status();
     let servers = ["brokers", "controllers"].map(|kind| status[kind].as_array().unwrap().clone());
     servers.concat().into_iter().map(|server| server["pid"].clone()).collect()
@@ -56,19 +56,19 @@ fn switch(cluster: &Cluster, load: &Load, to: Mode) -> Option<i64> {
     assert_eq!(switched["result"], "switched", "{switched}");
     assert_eq!(switched["to"], to.to_string(), "{switched}");
     assert_eq!(switched["leaderless_partitions"], 0, "{switched}");
-    wait_until_it_flows(load);
+    wait_for_acknowledgements(load);
     // `freeze_ms` is absent if the responding controller was elected after the switch.
     switched["freeze_ms"].as_i64()
 }
 
 /// A background task that keeps creating and deleting topics.
-struct Topics {
+struct TopicChurn {
     stop: Arc<AtomicBool>,
-    changing: JoinHandle<Changes>,
+    changing: JoinHandle<TopicChurnStats>,
 }
 
 #[derive(Debug, Default)]
-struct Changes {
+struct TopicChurnStats {
     accepted: usize,
     longest: Duration,
     /// Non-retriable errors.
@@ -76,7 +76,7 @@ struct Changes {
     stay: BTreeSet<String>,
 }
 
-impl Topics {
+impl TopicChurn {
     fn begin(bootstrap: &str) -> Self {
         let (stop, bootstrap) = (Arc::<AtomicBool>::default(), bootstrap.to_owned());
         let stopped = stop.clone();
@@ -87,14 +87,14 @@ impl Topics {
         Self { stop, changing }
     }
 
-    fn end(self) -> Changes {
+    fn end(self) -> TopicChurnStats {
         self.stop.store(true, Ordering::Relaxed);
         self.changing.join().unwrap()
     }
 }
 
-async fn change_topics(bootstrap: &str, stop: &AtomicBool) -> Changes {
-    let mut changes = Changes::default();
+async fn change_topics(bootstrap: &str, stop: &AtomicBool) -> TopicChurnStats {
+    let mut changes = TopicChurnStats::default();
     for number in 0.. {
         if stop.load(Ordering::Relaxed) {
             break;
@@ -109,7 +109,7 @@ async fn change_topics(bootstrap: &str, stop: &AtomicBool) -> Changes {
         let create =
             CreateTopicsRequest { topics: vec![topic], timeout_ms: 5000, validate_only: false };
         let code = |answer: &kafka::messages::CreateTopicsResponse| answer.topics[0].error_code;
-        changes.ask(bootstrap, &create, code, ErrorCode::TopicAlreadyExists).await;
+        changes.call_with_retries(bootstrap, &create, code, ErrorCode::TopicAlreadyExists).await;
         tokio::time::sleep(CHANGES_INTERVAL).await;
         if number % TOPICS_FOR_EACH_THAT_STAYS == 0 {
             changes.stay.insert(name);
@@ -122,16 +122,18 @@ async fn change_topics(bootstrap: &str, stop: &AtomicBool) -> Changes {
             timeout_ms: 5000,
         };
         let code = |answer: &kafka::messages::DeleteTopicsResponse| answer.responses[0].error_code;
-        changes.ask(bootstrap, &delete, code, ErrorCode::UnknownTopicOrPartition).await;
+        changes
+            .call_with_retries(bootstrap, &delete, code, ErrorCode::UnknownTopicOrPartition)
+            .await;
         tokio::time::sleep(CHANGES_INTERVAL).await;
     }
     changes
 }
 
-impl Changes {
+impl TopicChurnStats {
     /// Retries a request as a client would. `done_before` is the error that means that an earlier
     /// attempt succeeded but its response was lost.
-    async fn ask<R: Request + std::fmt::Debug>(
+    async fn call_with_retries<R: Request + std::fmt::Debug>(
         &mut self,
         bootstrap: &str,
         request: &R,
@@ -171,31 +173,31 @@ impl Changes {
 #[test]
 fn a_loaded_cluster_switches_there_and_back_without_a_restart() {
     with_cluster(&[], |cluster| {
-        let (mut before, mut frozen_ms) = (processes(cluster), Vec::new());
-        let topics = Topics::begin(&cluster.bootstrap);
-        let rate = sized(3_000, 10_000) as u32;
+        let (mut before, mut frozen_ms) = (server_pids(cluster), Vec::new());
+        let topics = TopicChurn::begin(&cluster.bootstrap);
+        let rate = quick_or_soak(3_000, 10_000) as u32;
         let heavy = |options| LoadOptions { rate, ..options };
-        let result = under(heavy, cluster, |load| {
+        let result = under_custom_load(heavy, cluster, |load| {
             load.mark_fault("quiet");
-            let quiet = load.acknowledged() + QUIET_SECONDS * u64::from(rate);
-            eventually("a quiet time", || (load.acknowledged() > quiet).then_some(()));
+            let quiet = load.acknowledged_count() + QUIET_SECONDS * u64::from(rate);
+            eventually("a quiet time", || (load.acknowledged_count() > quiet).then_some(()));
             let mut mode = cluster.mode;
-            for number in 0..switches() {
-                mode = other(mode);
+            for number in 0..switch_count() {
+                mode = other_mode(mode);
                 // Run the middle mode switch while a broker is down.
-                let lacks_broker = number == switches() / 2;
+                let lacks_broker = number == switch_count() / 2;
                 if lacks_broker {
                     load.mark_fault("broker 2 dies");
                     cluster.kill("broker 2");
-                    wait_until_it_flows(load);
+                    wait_for_acknowledgements(load);
                 }
                 frozen_ms.push(switch(cluster, load, mode));
                 if lacks_broker {
                     load.mark_fault("broker 2 is back");
                     cluster.json("start broker 2");
                     cluster.wait_until_in_sync();
-                    wait_until_it_flows(load);
-                    let after = processes(cluster);
+                    wait_for_acknowledgements(load);
+                    let after = server_pids(cluster);
                     before[1] = after[1].clone();
                 }
                 assert_eq!(cluster.status()["mode"], mode.to_string());
@@ -211,18 +213,18 @@ fn a_loaded_cluster_switches_there_and_back_without_a_restart() {
             changes.accepted,
             changes.longest.as_millis()
         ));
-        assert_nothing_broken(&result);
+        assert_no_violations(&result);
         assert_eq!(result.sent, result.verdict.acknowledged, "a client was told of an error");
         assert!(changes.errors.is_empty(), "{:?}", changes.errors);
         let listed = cluster.json("topics list");
         let names = listed.as_array().unwrap().iter().map(|it| it["name"].as_str().unwrap());
         let names = names.filter(|name| name.starts_with("meanwhile-")).map(str::to_owned);
         assert_eq!(names.collect::<BTreeSet<_>>(), changes.stay);
-        assert_eq!(processes(cluster), before, "a server was restarted");
+        assert_eq!(server_pids(cluster), before, "a server was restarted");
 
         // Servers must restart in the cluster's current mode, despite their outdated config files.
-        let mode = other(cluster.mode);
-        if switches().is_multiple_of(2) {
+        let mode = other_mode(cluster.mode);
+        if switch_count().is_multiple_of(2) {
             cluster.json(&format!("mode switch --to {mode}"));
         }
         cluster.json("down");
@@ -237,7 +239,7 @@ fn a_loaded_cluster_switches_there_and_back_without_a_restart() {
 fn soak_a_switch_survives_the_death_of_any_server() {
     let folder = tempfile::tempdir().unwrap();
     let run = format!("lab run switch-kills --mode raft --repeats {DEATHS} -o json --out");
-    let run = janus(&run).argument(folder.path().join("out")).limit(Duration::from_secs(600));
+    let run = janus(&run).argument(folder.path().join("out")).timeout(Duration::from_secs(600));
     let document: Value = serde_json::from_str(&run.success()).unwrap();
     assert_eq!(document["verdict"], "pass", "{document:#}");
     assert_eq!(document["runs"].as_array().unwrap().len(), DEATHS);

@@ -4,17 +4,17 @@
 use std::fs;
 use std::net::TcpListener;
 
-use tests::{Background, Cluster, Mode, Program, report, with_cluster_in};
+use tests::{BackgroundProcess, Cluster, Mode, Program, report, with_cluster_in};
 
-use crate::support::load::{assert_nothing_broken, under_load, wait_until_it_flows};
+use crate::support::load::{assert_no_violations, under_load, wait_for_acknowledgements};
 
 /// Starts a controller with a new node ID, and returns its process and endpoint.
-fn newcomer(cluster: &Cluster, id: i32) -> (Background, String) {
+fn start_new_controller(cluster: &Cluster, id: i32) -> (BackgroundProcess, String) {
     let ports = [0; 2].map(|_| TcpListener::bind("127.0.0.1:0").unwrap());
     let [endpoint, metrics] = ports.each_ref().map(|it| it.local_addr().unwrap().to_string());
     drop(ports);
-    let sibling = cluster.data().join("controller-101/server.properties");
-    let folder = cluster.folder().join(format!("controller-{id}"));
+    let sibling = cluster.data_dir().join("controller-101/server.properties");
+    let folder = cluster.scratch_dir().join(format!("controller-{id}"));
     fs::create_dir(&folder).unwrap();
     let own = |line: &str| match line.split_once('=') {
         Some(("node.id", _)) => format!("node.id={id}"),
@@ -47,13 +47,13 @@ fn a_quorum_is_replaced_member_by_member_while_clients_write() {
             let mut newcomers = Vec::new();
             for (new, old) in [(104, 101), (105, 102), (106, 103)] {
                 load.mark_fault(&format!("{new} for {old}"));
-                let (process, endpoint) = newcomer(cluster, new);
+                let (process, endpoint) = start_new_controller(cluster, new);
                 cluster.json(&format!("quorum add {new}@{endpoint}"));
                 cluster.json(&format!("quorum remove {old}"));
                 cluster.json(&format!("kill controller {old}"));
                 newcomers.push(process);
                 cluster.create_topic(&format!("led-without-{old}"), 3, &[]);
-                wait_until_it_flows(load);
+                wait_for_acknowledgements(load);
             }
             report("  no controller is left that a file names");
             // Check that failover works although no broker's config file lists the new controllers.
@@ -66,8 +66,8 @@ fn a_quorum_is_replaced_member_by_member_while_clients_write() {
                 cluster.janus(&format!("quorum remove {old}")).run();
             }
             cluster.json("mode plan --to zookeeper");
-            newcomers.iter().for_each(Background::terminate);
+            newcomers.iter().for_each(BackgroundProcess::terminate);
         });
-        assert_nothing_broken(&load);
+        assert_no_violations(&load);
     });
 }

@@ -7,8 +7,8 @@ use std::thread;
 use cluster::{KafkaCluster, KafkaOptions, KafkaRelease, ServerId};
 use serde_json::{Value, json};
 use tests::{
-    Cluster, Ensemble, FULL_ENSEMBLE, Known, Mode, Program, Tree, differences, eventually,
-    kafka_tool, with_cluster_in,
+    Cluster, Ensemble, FULL_ENSEMBLE, KnownDifference, Mode, Program, Tree, differences,
+    eventually, kafka_tool, with_cluster_in,
 };
 use tokio::runtime::Runtime;
 
@@ -61,40 +61,42 @@ const COMMANDS: [(&str, &str); 9] = [
 ];
 
 /// Runs the admin commands in `COMMANDS`, and waits until their effects are complete.
-fn command(bootstrap: &str, ensemble: &Ensemble) {
+fn run_admin_commands(bootstrap: &str, ensemble: &Ensemble) {
     for (script, words) in COMMANDS {
         kafka_tool(script, &format!("--bootstrap-server {bootstrap} {words}")).success();
     }
     // Produce with the default idempotent producer, so that the cluster allocates a producer ID.
     let words = format!("--bootstrap-server {bootstrap} --topic plain");
     kafka_tool("kafka-console-producer", &words).input("a\nb\n").success();
-    tree_when(ensemble, "the topic is gone", |tree| {
+    wait_for_tree(ensemble, "the topic is gone", |tree| {
         !tree.0.keys().any(|path| path.contains("/removed"))
     });
 }
 
-fn tree_when(ensemble: &Ensemble, what: &str, wanted: impl Fn(&Tree) -> bool) -> Tree {
+fn wait_for_tree(ensemble: &Ensemble, what: &str, wanted: impl Fn(&Tree) -> bool) -> Tree {
     eventually(what, || Some(ensemble.tree()).filter(&wanted))
 }
 
 fn tree_without_victim(ensemble: &Ensemble) -> Tree {
-    tree_when(ensemble, "the victim is out of every ISR", |tree| {
-        !tree.has(&sign_of_life(VICTIM)) && tree.states().all(|(_, state)| !is_in(&state, VICTIM))
+    wait_for_tree(ensemble, "the victim is out of every ISR", |tree| {
+        !tree.has(&broker_znode_path(VICTIM))
+            && tree.partition_states().all(|(_, state)| !is_in_isr(&state, VICTIM))
     })
 }
 
 fn tree_with_victim(ensemble: &Ensemble) -> Tree {
-    tree_when(ensemble, "every replica is in sync", |tree| {
-        let mut elsewhere = tree.states().filter(|(path, _)| !path.contains("/placed/"));
-        tree.has(&sign_of_life(VICTIM)) && elsewhere.all(|(_, state)| is_in(&state, VICTIM))
+    wait_for_tree(ensemble, "every replica is in sync", |tree| {
+        let mut elsewhere = tree.partition_states().filter(|(path, _)| !path.contains("/placed/"));
+        tree.has(&broker_znode_path(VICTIM))
+            && elsewhere.all(|(_, state)| is_in_isr(&state, VICTIM))
     })
 }
 
-fn sign_of_life(broker: i64) -> String {
+fn broker_znode_path(broker: i64) -> String {
     format!("/brokers/ids/{broker}")
 }
 
-fn is_in(state: &Value, broker: i64) -> bool {
+fn is_in_isr(state: &Value, broker: i64) -> bool {
     state["isr"].as_array().unwrap().contains(&json!(broker))
 }
 
@@ -109,11 +111,11 @@ fn trees_of_kafka() -> [Tree; 2] {
     options.launcher = ["setpriv", "--pdeathsig", "KILL"].map(str::to_owned).into();
     let runtime = Runtime::new().unwrap();
     let _in_runtime = runtime.enter();
-    let mut kafka = runtime.block_on(KafkaCluster::make(folder.path(), options)).unwrap();
+    let mut kafka = runtime.block_on(KafkaCluster::create(folder.path(), options)).unwrap();
     kafka.start_all().unwrap();
     runtime.block_on(kafka.wait_until_serving()).unwrap();
     let ensemble = Ensemble::connect(&kafka.zookeeper_connect());
-    command(&kafka.bootstrap(), &ensemble);
+    run_admin_commands(&kafka.bootstrap(), &ensemble);
     let victim = ServerId::broker(VICTIM as i32);
     runtime.block_on(kafka.kill(victim)).unwrap();
     let dead = tree_without_victim(&ensemble);
@@ -124,7 +126,7 @@ fn trees_of_kafka() -> [Tree; 2] {
 /// Janus's znode trees with one broker down, and after its restart.
 fn trees_of_janus(cluster: &Cluster) -> [Tree; 2] {
     let ensemble = Ensemble::connect(&zookeeper_connect(cluster));
-    command(&cluster.bootstrap, &ensemble);
+    run_admin_commands(&cluster.bootstrap, &ensemble);
     cluster.json(&format!("kill broker {VICTIM}"));
     let dead = tree_without_victim(&ensemble);
     cluster.json(&format!("start broker {VICTIM}"));
@@ -137,7 +139,7 @@ fn zookeeper_connect(cluster: &Cluster) -> String {
 
 #[test]
 #[ignore = "make soak"]
-fn soak_the_znodes_are_those_of_apache_kafka() {
+fn soak_the_znodes_match_those_of_apache_kafka() {
     with_cluster_in(Mode::ZooKeeper, &[], |cluster| {
         let (kafka, janus) = thread::scope(|scope| {
             let kafka = scope.spawn(trees_of_kafka);
@@ -160,7 +162,7 @@ fn soak_the_znodes_are_those_of_apache_kafka() {
             .zip(&janus)
             .flat_map(|(kafka, janus)| differences(("Kafka", kafka), ("Janus", janus)))
             .collect();
-        let known = Known::list(DIFFERENCES);
+        let known = KnownDifference::parse_list(DIFFERENCES);
         let unknown: Vec<String> = found
             .iter()
             .filter(|difference| !known.iter().any(|it| it.covers(difference)))
@@ -185,7 +187,7 @@ pub(crate) fn zk_cli(cluster: &Cluster, command: &str) -> String {
     let finished = Program::new("/usr/share/zookeeper/bin/zkCli.sh")
         .argument("-server")
         .argument(zookeeper_connect(cluster))
-        .words(command)
+        .split_args(command)
         .run()
         .success();
     finished.stdout
@@ -200,7 +202,7 @@ fn get(cluster: &Cluster, path: &str) -> Value {
 }
 
 #[test]
-fn zookeepers_own_client_reads_the_cluster_and_makes_it_elect() {
+fn zk_cli_reads_the_cluster_and_triggers_a_controller_election() {
     with_cluster_in(Mode::ZooKeeper, &[], |cluster| {
         cluster.create_topic("orders", 2, &[]);
         let status = cluster.status();
@@ -236,10 +238,10 @@ fn zookeepers_own_client_reads_the_cluster_and_makes_it_elect() {
 /// Brokers register in the ZooKeeper ensemble that the active controller names. No broker may be
 /// fenced if the next controller lists the same ZooKeeper servers in a different order.
 #[test]
-fn a_controller_that_names_the_ensemble_in_another_order_fences_nobody() {
+fn reordering_the_zookeeper_connect_string_fences_no_broker() {
     with_cluster_in(Mode::ZooKeeper, &[FULL_ENSEMBLE], |cluster| {
         cluster.create_topic("orders", 6, &[]);
-        let file = cluster.data().join("controller-102/server.properties");
+        let file = cluster.data_dir().join("controller-102/server.properties");
         let text = std::fs::read_to_string(&file).unwrap();
         let reversed = |line: &str| match line.strip_prefix("zookeeper.connect=") {
             Some(servers) => {

@@ -35,7 +35,7 @@ impl Model {
 
     /// Picks a random admin command, and predicts whether it succeeds. Broker removals that would
     /// succeed are left for the end of the test.
-    fn command(&mut self, step: usize) -> Option<(String, bool)> {
+    fn random_command(&mut self, step: usize) -> Option<(String, bool)> {
         let mut ids = [1, 2, 3, 4, DEAD, UNKNOWN];
         ids.shuffle(&mut self.random);
         let (id, exists) = (ids[0], ids[0] != UNKNOWN);
@@ -164,7 +164,7 @@ fn soak_random_commands_keep_the_quorum_and_the_minimum_isr() {
         };
         for step in 0..COMMANDS {
             let (command, is_safe) =
-                std::iter::repeat_with(|| model.command(step)).flatten().next().unwrap();
+                std::iter::repeat_with(|| model.random_command(step)).flatten().next().unwrap();
             println!("{step}: {command}");
             let finished = cluster.janus(&command).run();
             assert_eq!(finished.status.code(), Some(i32::from(!is_safe)), "{finished}");

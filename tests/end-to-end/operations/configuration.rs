@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-use config::{Role, Server};
+use config::{Role, ServerConfig};
 use tests::{Program, with_cluster};
 
 /// A server's binary, as a cluster would start it.
@@ -18,7 +18,7 @@ fn server(role: Role) -> Program {
 }
 
 #[test]
-fn binaries_refuse_a_wrong_configuration_with_exit_code_2() {
+fn servers_reject_an_invalid_configuration_with_exit_code_2() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("server.properties");
     let data = folder.path().join("data");
@@ -72,7 +72,7 @@ fn binaries_refuse_a_wrong_configuration_with_exit_code_2() {
     ] {
         let right = if role == Role::Broker { &broker } else { &controller };
         std::fs::write(&file, format!("{right}{text}")).unwrap();
-        let stderr = server(role).argument(&file).words(overrides).run().failure(2);
+        let stderr = server(role).argument(&file).split_args(overrides).run().failure(2);
         assert!(stderr.contains(expected), "{text}{overrides}: {stderr}");
         assert!(!stderr.contains("panicked"), "{stderr}");
         let named = if overrides.is_empty() { format!("{}:", file.display()) } else { "--".into() };
@@ -90,7 +90,7 @@ fn binaries_refuse_a_wrong_configuration_with_exit_code_2() {
         let text = format!("{right}janus.cluster.secret.file={}\n", secret.display());
         std::fs::write(&file, text).unwrap();
         // Format first, because a broker opens its log directories before it reads the secret.
-        let format = tests::janus("format").words("--ignore-formatted --cluster-id");
+        let format = tests::janus("format").split_args("--ignore-formatted --cluster-id");
         let format = format.argument("5L6g3nShT-eMCtK--X86sw").argument("--config").argument(&file);
         format.success();
         let stderr = server(role).argument(&file).run().failure(2);
@@ -108,10 +108,10 @@ fn binaries_refuse_a_wrong_configuration_with_exit_code_2() {
 }
 
 /// Every server.properties below a directory.
-fn properties(folder: &Path) -> Vec<PathBuf> {
+fn properties_files(folder: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     let (folders, files): (Vec<_>, Vec<_>) = entries.partition(|path| path.is_dir());
-    let below = folders.iter().flat_map(|folder| properties(folder));
+    let below = folders.iter().flat_map(|folder| properties_files(folder));
     let named = |path: &PathBuf| path.file_name().is_some_and(|name| name == "server.properties");
     files.into_iter().filter(named).chain(below).collect()
 }
@@ -120,7 +120,7 @@ fn properties(folder: &Path) -> Vec<PathBuf> {
 fn settings_in_the_files_of_one_role_apply_and_status_names_the_difference() {
     with_cluster(&["--brokers 1", "--controllers 1"], |cluster| {
         let add = |server: &str, line: &str| {
-            let path = cluster.data().join(server.replace(' ', "-")).join("server.properties");
+            let path = cluster.data_dir().join(server.replace(' ', "-")).join("server.properties");
             let text = std::fs::read_to_string(&path).unwrap();
             std::fs::write(path, format!("{text}{line}\n")).unwrap();
             cluster.json(&format!("stop {server}"));
@@ -148,16 +148,16 @@ fn settings_in_the_files_of_one_role_apply_and_status_names_the_difference() {
 }
 
 #[test]
-fn files_of_a_local_cluster_have_no_mistake_and_no_warning() {
+fn local_cluster_config_files_have_no_errors_or_warnings() {
     with_cluster(&["num.partitions=2"], |cluster| {
-        let found = properties(&cluster.data());
+        let found = properties_files(&cluster.data_dir());
         assert_eq!(found.len(), 6, "{found:?}");
         for file in found {
             let role = match file.display().to_string().contains("/broker-") {
                 true => Role::Broker,
                 false => Role::Controller,
             };
-            let server = Server::load(role, &file, &[], std::iter::empty());
+            let server = ServerConfig::load(role, &file, &[], std::iter::empty());
             let server = server.unwrap_or_else(|errors| panic!("{errors}"));
             assert_eq!(server.settings.warnings(), [""; 0]);
             let log = std::fs::read_to_string(file.with_file_name("server.log")).unwrap();

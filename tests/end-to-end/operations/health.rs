@@ -10,19 +10,19 @@ use tests::{
     with_cluster_in,
 };
 
-fn remote(cluster: &Cluster, words: &str) -> Program {
-    let secret = cluster.data().join("secret");
+fn remote_janus(cluster: &Cluster, words: &str) -> Program {
+    let secret = cluster.data_dir().join("secret");
     janus(&format!("--bootstrap {} {words} --secret-file", cluster.bootstrap)).argument(secret)
 }
 
-fn document(program: Program) -> Value {
-    let finished = program.words("-o json").run();
+fn json_output(program: Program) -> Value {
+    let finished = program.split_args("-o json").run();
     serde_json::from_str(&finished.stdout).unwrap_or_else(|error| panic!("{error}: {finished}"))
 }
 
 /// Waits until `janus status` and `janus top`, both local and remote, report `health` and a problem
 /// that contains `problem`. Returns the remote status.
-fn agree(cluster: &Cluster, health: &str, problem: &str) -> Value {
+fn wait_until_views_agree(cluster: &Cluster, health: &str, problem: &str) -> Value {
     let sign = match health {
         "healthy" => "yes",
         "degraded" => "warn",
@@ -35,12 +35,12 @@ fn agree(cluster: &Cluster, health: &str, problem: &str) -> Value {
         let start = Instant::now();
         let programs = [
             cluster.janus("status"),
-            remote(cluster, "status"),
+            remote_janus(cluster, "status"),
             cluster.janus("top"),
-            remote(cluster, "top"),
+            remote_janus(cluster, "top"),
         ];
         let [local, remote, local_top, remote_top] = std::thread::scope(|scope| {
-            programs.map(|it| scope.spawn(|| document(it))).map(|it| it.join().unwrap())
+            programs.map(|it| scope.spawn(|| json_output(it))).map(|it| it.join().unwrap())
         });
         report(format!("  {health} ({problem}): four views in {} ms", start.elapsed().as_millis()));
         let shows = |top: &Value| fits(&top["status"]) && top["headlines"][0]["sign"] == sign;
@@ -48,7 +48,7 @@ fn agree(cluster: &Cluster, health: &str, problem: &str) -> Value {
     })
 }
 
-fn each(cluster: &Cluster, command: &str, role: &str, ids: &[i64]) {
+fn run_on_each(cluster: &Cluster, command: &str, role: &str, ids: &[i64]) {
     ids.iter().for_each(|id| drop(cluster.json(&format!("{command} {role} {id}"))));
 }
 
@@ -58,10 +58,10 @@ fn standbys(cluster: &Cluster) -> Vec<i64> {
 }
 
 #[test]
-fn every_view_agrees_in_raft_mode() {
+fn status_and_top_agree_on_health_in_raft_mode() {
     with_cluster_in(Mode::Raft, &[SHORT_TIMEOUTS], |cluster| {
         cluster.create_topic("orders", 3, &[]);
-        let wrong = cluster.folder().join("wrong");
+        let wrong = cluster.scratch_dir().join("wrong");
         fs::write(&wrong, "a secret that belongs to some other cluster").unwrap();
         for words in ["status", "mode status", "quorum status", "top"] {
             let program =
@@ -72,9 +72,9 @@ fn every_view_agrees_in_raft_mode() {
 
         let standby = standbys(cluster)[0];
         cluster.kill(&format!("controller {standby}"));
-        agree(cluster, "degraded", &format!("controller {standby} is down"));
+        wait_until_views_agree(cluster, "degraded", &format!("controller {standby} is down"));
 
-        let directory = cluster.data().join(format!("controller-{standby}"));
+        let directory = cluster.data_dir().join(format!("controller-{standby}"));
         fs::remove_dir_all(directory.join("data")).unwrap();
         let format = janus(&format!(
             "format --cluster-id={} --config",
@@ -84,48 +84,49 @@ fn every_view_agrees_in_raft_mode() {
         let replace = format!("janus quorum replace {standby}");
         let started = cluster.janus("start all").run().success();
         assert!(started.stderr.contains(&replace), "{started}");
-        agree(cluster, "degraded", &replace);
+        wait_until_views_agree(cluster, "degraded", &replace);
         eventually("the quorum lists it as an observer", || {
-            let quorum = document(remote(cluster, "quorum status"));
+            let quorum = json_output(remote_janus(cluster, "quorum status"));
             let member = &quorum["members"][standby as usize - 101];
             (member["role"] == "observer" && member["voter"] == false).then_some(())
         });
         cluster.json(&format!("quorum replace {standby}"));
 
         cluster.kill("broker 2");
-        agree(cluster, "degraded", "broker 2 is down");
+        wait_until_views_agree(cluster, "degraded", "broker 2 is down");
         cluster.kill("broker 3");
-        agree(cluster, "failing", "fewer in-sync replicas");
+        wait_until_views_agree(cluster, "failing", "fewer in-sync replicas");
         cluster.json("start all");
 
-        each(cluster, "pause", "controller", &standbys(cluster));
-        agree(cluster, "failing", "1 of 3 running");
-        each(cluster, "kill", "controller", &[101, 102, 103]);
-        agree(cluster, "failing", "no controller is active");
+        run_on_each(cluster, "pause", "controller", &standbys(cluster));
+        wait_until_views_agree(cluster, "failing", "1 of 3 running");
+        run_on_each(cluster, "kill", "controller", &[101, 102, 103]);
+        wait_until_views_agree(cluster, "failing", "no controller is active");
         let without_secret =
             janus(&format!("--bootstrap {} status", cluster.bootstrap)).run().failure(1);
         assert!(without_secret.contains("no controller is active"), "{without_secret}");
 
         assert_eq!(cluster.json("kill all")["servers"].as_array().unwrap().len(), 3);
-        assert_eq!(document(remote(cluster, "status"))["health"], "failing");
+        assert_eq!(json_output(remote_janus(cluster, "status"))["health"], "failing");
         cluster.json("start all");
         assert_eq!(cluster.status()["offline"], 0, "start returned before the brokers served");
-        agree(cluster, "healthy", "");
+        wait_until_views_agree(cluster, "healthy", "");
     });
 }
 
 #[test]
-fn every_view_agrees_in_zookeeper_mode() {
+fn status_and_top_agree_on_health_in_zookeeper_mode() {
     with_cluster_in(Mode::ZooKeeper, &[SHORT_TIMEOUTS, FULL_ENSEMBLE], |cluster| {
         cluster.create_topic("orders", 3, &[]);
         let error = cluster.janus("mode switch --to zookeeper").run().failure(1);
         assert!(error.contains("already in zookeeper mode"), "{error}");
-        let without_secret = document(janus(&format!("--bootstrap {} status", cluster.bootstrap)));
+        let without_secret =
+            json_output(janus(&format!("--bootstrap {} status", cluster.bootstrap)));
         assert_eq!(without_secret["unchecked"][0]["subject"], "controllers");
 
         let standbys = standbys(cluster);
-        each(cluster, "kill", "controller", &standbys);
-        agree(
+        run_on_each(cluster, "kill", "controller", &standbys);
+        wait_until_views_agree(
             cluster,
             "degraded",
             &format!("controllers {}, {} are down", standbys[0], standbys[1]),
@@ -140,12 +141,13 @@ fn every_view_agrees_in_zookeeper_mode() {
             .unwrap()["id"]
             .clone();
         cluster.kill(&format!("zookeeper {follower}"));
-        let status = agree(cluster, "degraded", &format!("zookeeper {follower} is down"));
+        let status =
+            wait_until_views_agree(cluster, "degraded", &format!("zookeeper {follower} is down"));
         assert_eq!(status["unchecked"], json!([]));
         cluster.kill("zookeeper leader");
-        agree(cluster, "failing", "the ZooKeeper ensemble has no majority");
+        wait_until_views_agree(cluster, "failing", "the ZooKeeper ensemble has no majority");
         cluster.json("start all");
-        agree(cluster, "healthy", "");
+        wait_until_views_agree(cluster, "healthy", "");
 
         cluster.json("mode switch --to raft");
         cluster.wait_for_status("the ensemble is unused", |status| {

@@ -14,7 +14,7 @@ use tests::{
     with_secured_machines,
 };
 
-use crate::support::load::{assert_nothing_broken, run, wait_until_it_flows};
+use crate::support::load::{assert_no_violations, run, wait_for_acknowledgements};
 
 /// Selects the active controller's machine as the one to partition from the network.
 const ACTIVE_CONTROLLER: &str = "the active controller's machine";
@@ -23,7 +23,7 @@ const ENSEMBLE_LEADER: &str = "the ensemble leader's machine";
 
 #[test]
 #[ignore = "make soak"]
-fn soak_a_machine_that_is_cut_off_is_replaced_and_comes_back() {
+fn soak_a_partitioned_machine_fails_over_and_rejoins() {
     with_machines(|machines| {
         assert_systemd_accepts_the_units(machines);
         machines.wait_until_in_sync();
@@ -34,21 +34,21 @@ fn soak_a_machine_that_is_cut_off_is_replaced_and_comes_back() {
             for role in roles.chain(ensemble) {
                 let machine = machine_of(machines, role);
                 load.mark_fault(role);
-                machines.cut_off(machine);
+                machines.disconnect(machine);
                 machines.wait_for_status("the others took over", |status| {
                     let cut = &status["brokers"][machine - 1];
                     cut["state"] == "fenced" && cut["leaders"] == 0 && status["offline"] == 0
                 });
-                wait_until_it_flows(load);
+                wait_for_acknowledgements(load);
                 load.mark_fault("back");
                 machines.reconnect(machine);
                 machines.wait_until_in_sync();
-                wait_until_it_flows(load);
+                wait_for_acknowledgements(load);
             }
         });
         let session_ms = session_ms(machines);
         report(format!("  the session, and a second: {:>31} ms", session_ms + 1000));
-        assert_nothing_broken(&report_of_load);
+        assert_no_violations(&report_of_load);
     });
 }
 
@@ -61,7 +61,7 @@ fn soak_brokers_are_added_disks_replaced_and_servers_upgraded_while_clients_writ
         let report_of_load = run(options, |load| {
             load.mark_fault("a broker is added");
             add_a_broker(machines);
-            wait_until_it_flows(load);
+            wait_for_acknowledgements(load);
 
             load.mark_fault("a broker's disk is replaced");
             machines.stop_unit(1, "janus-broker");
@@ -69,7 +69,7 @@ fn soak_brokers_are_added_disks_replaced_and_servers_upgraded_while_clients_writ
             format_as_in_runbook(machines, 1, "Lost disk");
             machines.start_unit(1, "janus-broker");
             machines.wait_until_in_sync();
-            wait_until_it_flows(load);
+            wait_for_acknowledgements(load);
 
             load.mark_fault("a controller's disk is replaced");
             machines.stop_unit(2, "janus-controller");
@@ -80,10 +80,10 @@ fn soak_brokers_are_added_disks_replaced_and_servers_upgraded_while_clients_writ
                 // Restore the third voter: with only two, the restarts below would lose the
                 // majority.
                 eventually("the controller answers", || TcpStream::connect((host(2), 9093)).ok());
-                machines.administer(2, "janus quorum replace 102");
+                machines.run_admin_script(2, "janus quorum replace 102");
             }
             wait_for_controllers(machines);
-            wait_until_it_flows(load);
+            wait_for_acknowledgements(load);
 
             load.mark_fault("all are restarted");
             assert_eq!(machines.roll(|_| {})["servers"].as_array().unwrap().len(), 7);
@@ -95,9 +95,9 @@ fn soak_brokers_are_added_disks_replaced_and_servers_upgraded_while_clients_writ
                 wait_for_controllers(machines);
                 machines.wait_until_in_sync();
             }
-            wait_until_it_flows(load);
+            wait_for_acknowledgements(load);
         });
-        assert_nothing_broken(&report_of_load);
+        assert_no_violations(&report_of_load);
     });
 }
 
@@ -120,14 +120,14 @@ fn soak_a_secured_deployment_is_rolled_switched_and_resized_under_load() {
                         "{status}"
                     );
                     // Build a backlog that the throttled follower needs seconds to replicate.
-                    (0..6).for_each(|_| wait_until_it_flows(load));
+                    (0..6).for_each(|_| wait_for_acknowledgements(load));
                 }
             });
             janus("config unset broker default follower.replication.throttled.rate");
 
             load.mark_fault("switch both ways");
             janus("mode switch --to raft");
-            wait_until_it_flows(load);
+            wait_for_acknowledgements(load);
             let ensemble = [1, 2, 3].map(|it| format!("{}:2181", host(it))).join(",");
             janus(&format!("mode switch --to zookeeper --zookeeper {ensemble}/janus"));
             janus("status --wait");
@@ -137,7 +137,7 @@ fn soak_a_secured_deployment_is_rolled_switched_and_resized_under_load() {
             janus("status --wait");
 
             load.mark_fault("a broker comes and goes");
-            machines.generate(FOURTH_MACHINE);
+            machines.generate_deployment(FOURTH_MACHINE);
             machines.add(FOURTH_MACHINE);
             machines.wait_for_status("the fourth broker runs", |it| {
                 it["brokers"][3]["state"] == "running"
@@ -149,15 +149,15 @@ fn soak_a_secured_deployment_is_rolled_switched_and_resized_under_load() {
             machines.stop_unit(FOURTH_MACHINE, "janus-broker");
             janus("brokers remove 4");
             janus("status --wait");
-            wait_until_it_flows(load);
+            wait_for_acknowledgements(load);
         });
-        assert_nothing_broken(&report_of_load);
+        assert_no_violations(&report_of_load);
     });
 }
 
 /// A fourth machine gets a broker, and the first partition of the load moves there.
 fn add_a_broker(machines: &Machines) {
-    machines.generate(FOURTH_MACHINE);
+    machines.generate_deployment(FOURTH_MACHINE);
     machines.add(FOURTH_MACHINE);
     machines.wait_for_status("the fourth broker runs", |status| {
         status["brokers"]
@@ -166,7 +166,7 @@ fn add_a_broker(machines: &Machines) {
             .iter()
             .any(|it| it["id"] == 4 && it["state"] == "running")
     });
-    let file = machines.folder().join("move.json");
+    let file = machines.scratch_dir().join("move.json");
     let moved = r#"{"version": 1, "partitions": [{"topic": "orders", "partition": 0, "replicas": [4, 2, 3]}]}"#;
     fs::write(&file, moved).unwrap();
     let words = format!(
@@ -208,7 +208,7 @@ fn machine_of(machines: &Machines, role: &str) -> usize {
     let active = status["controller"]["id"].as_u64().unwrap() as usize - 100;
     match role {
         ACTIVE_CONTROLLER => active,
-        ENSEMBLE_LEADER => machines.leader_of_the_ensemble(),
+        ENSEMBLE_LEADER => machines.zookeeper_leader(),
         _ => active % 3 + 1,
     }
 }
@@ -228,5 +228,5 @@ fn format_as_in_runbook(machines: &Machines, number: usize, heading: &str) {
     let step = steps.iter().find(|it| it.heading == heading && it.is_for_machine).unwrap();
     let commands = Vec::from_iter(step.commands.lines().filter(|it| !it.contains("systemctl")));
     let script = format!("CLUSTER_ID=$(cat /etc/janus/cluster-id)\n{}", commands.join("\n"));
-    machines.administer(number, &script);
+    machines.run_admin_script(number, &script);
 }

@@ -18,11 +18,11 @@ bootstrap() { sed -n 's|^listeners=PLAINTEXT://\([^,]*\).*|\1|p' janus-data/brok
 "#;
 
 /// The home and working directory of a new user.
-struct Home(TempDir);
+struct NewUserHome(TempDir);
 
-impl Home {
+impl NewUserHome {
     /// A directory whose `target/debug` has only what `make demo` builds.
-    fn after_the_demo() -> Self {
+    fn with_demo_binaries() -> Self {
         let home = TempDir::new().unwrap();
         let programs = home.path().join("target/debug");
         fs::create_dir_all(&programs).unwrap();
@@ -34,16 +34,16 @@ impl Home {
 
     fn shell(&self) -> Program {
         Program::new("bash")
-            .variable("HOME", self.0.path().to_str().unwrap())
-            .variable("SOURCES", root().canonicalize().unwrap().to_str().unwrap())
-            .variable("JANUS_BIN_DIR", "")
-            .variable("JANUS_DATA", "")
-            .variable("JANUS_BOOTSTRAP", "")
-            .limit(Duration::from_secs(400))
+            .env("HOME", self.0.path().to_str().unwrap())
+            .env("SOURCES", root().canonicalize().unwrap().to_str().unwrap())
+            .env("JANUS_BIN_DIR", "")
+            .env("JANUS_DATA", "")
+            .env("JANUS_BOOTSTRAP", "")
+            .timeout(Duration::from_secs(400))
     }
 
     fn run(&self, commands: &str) -> String {
-        self.shell().words("-o pipefail -euxc").argument(script(commands)).success()
+        self.shell().split_args("-o pipefail -euxc").argument(script(commands)).success()
     }
 }
 
@@ -53,7 +53,7 @@ fn script(commands: &str) -> String {
     format!("{PRELUDE}{}", commands.replace("localhost:9092", "$(bootstrap)"))
 }
 
-impl Drop for Home {
+impl Drop for NewUserHome {
     fn drop(&mut self) {
         janus("down --data").argument(self.0.path().join("janus-data")).run();
     }
@@ -61,7 +61,7 @@ impl Drop for Home {
 
 #[test]
 fn the_commands_of_the_readme_work() {
-    let home = Home::after_the_demo();
+    let home = NewUserHome::with_demo_binaries();
     // Remove the experiment's time limits, which a busy test machine could exceed.
     let experiment = read("tools/lab/experiments/leader-kill.toml");
     let (untimed, _) = experiment.split_once("[limits]").unwrap();
@@ -80,7 +80,7 @@ fn the_commands_of_the_readme_work() {
 
 #[test]
 fn the_commands_of_the_quick_start_work() {
-    let home = Home::after_the_demo();
+    let home = NewUserHome::with_demo_binaries();
     let (mut output, mut exports) = (String::new(), String::new());
     for mut example in examples("docs/quick-start.md") {
         // Each block runs in a new shell, which needs the variables of the earlier blocks.
@@ -148,8 +148,8 @@ fn reference(command: &str) -> String {
 /// The help of a command, split at its usage line.
 fn help(command: &str, flag: &str) -> (String, String) {
     let (program, words) = command.split_once(' ').unwrap_or((command, ""));
-    let program = Program::new(binaries().join(program)).words(words).words(flag);
-    let text = program.variable("COLUMNS", "110").variable("JANUS_SECRET_FILE", "").success();
+    let program = Program::new(binaries().join(program)).split_args(words).split_args(flag);
+    let text = program.env("COLUMNS", "110").env("JANUS_SECRET_FILE", "").success();
     let text = Vec::from_iter(text.lines().map(str::trim_end)).join("\n");
     let (description, usage) = text.split_at(text.find("Usage:").unwrap());
     (description.trim().to_owned(), usage.trim().to_owned())

@@ -26,7 +26,7 @@ struct Scrape {
 
 impl Scrape {
     fn parse(server: String, text: &str) -> Self {
-        let samples = read(text).unwrap_or_else(|error| panic!("{server}: {error}"));
+        let samples = parse_exposition(text).unwrap_or_else(|error| panic!("{server}: {error}"));
         let types = text.lines().filter_map(|it| it.strip_prefix("# TYPE ")?.split_once(' '));
         let types = types.map(|(family, kind)| (family.to_owned(), kind.to_owned())).collect();
         Self { server, samples, types }
@@ -69,7 +69,7 @@ fn scrape(cluster: &Cluster) -> Vec<Scrape> {
 }
 
 /// Strictly parses the Prometheus exposition format 0.0.4.
-fn read(text: &str) -> Result<Samples, String> {
+fn parse_exposition(text: &str) -> Result<Samples, String> {
     let mut samples = Samples::new();
     let mut types: BTreeMap<&str, &str> = BTreeMap::new();
     let (mut family, mut kind) = ("", "");
@@ -90,7 +90,8 @@ fn read(text: &str) -> Result<Samples, String> {
         } else {
             let (series, value) = line.rsplit_once(' ').ok_or(line)?;
             let value: f64 = value.parse().map_err(|_| format!("no number: {line}"))?;
-            let (name, labels) = labels(series).ok_or_else(|| format!("no sample: {line}"))?;
+            let (name, labels) =
+                parse_series(series).ok_or_else(|| format!("no sample: {line}"))?;
             let suffixes: &[&str] = match kind {
                 "counter" | "gauge" => &[""],
                 "summary" => &["", "_sum", "_count"],
@@ -116,7 +117,7 @@ fn read(text: &str) -> Result<Samples, String> {
 }
 
 /// Parses `name{label="value",...}`.
-fn labels(series: &str) -> Option<(&str, BTreeMap<String, String>)> {
+fn parse_series(series: &str) -> Option<(&str, BTreeMap<String, String>)> {
     let word = |text: &str| {
         let first = text.chars().next().is_some_and(|it| it.is_ascii_alphabetic() || it == '_');
         first && text.chars().all(|it| it.is_ascii_alphanumeric() || it == '_')
@@ -157,7 +158,7 @@ fn sum(scrapes: &[Scrape], name: &str, wanted: &[(&str, &str)]) -> f64 {
     let samples = scrapes.iter().flat_map(|scrape| &scrape.samples);
     samples
         .filter(|(series, _)| {
-            let (found, labels) = labels(series).unwrap();
+            let (found, labels) = parse_series(series).unwrap();
             let has =
                 |(label, value): &(&str, &str)| labels.get(*label).is_some_and(|it| it == value);
             found == name && wanted.iter().all(has)
@@ -167,7 +168,7 @@ fn sum(scrapes: &[Scrape], name: &str, wanted: &[(&str, &str)]) -> f64 {
 }
 
 /// The metrics that a file of `deploy/` refers to.
-fn names_in(file: &str) -> BTreeSet<String> {
+fn metric_names_in(file: &str) -> BTreeSet<String> {
     let text = std::fs::read_to_string(Path::new("../deploy").join(file)).unwrap();
     let words = text.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
     let ours = |word: &&str| {
@@ -177,7 +178,7 @@ fn names_in(file: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn every_server_shows_what_dashboards_and_alerts_ask_for() {
+fn every_server_exports_the_metrics_that_dashboards_and_alerts_use() {
     with_cluster(&[], |cluster| {
         cluster.create_topic("orders", 3, &[]);
         cluster.wait_until_in_sync();
@@ -247,7 +248,7 @@ fn every_server_shows_what_dashboards_and_alerts_ask_for() {
         assert_eq!(sum(&after, "kafka_server_kafkaserver_brokerstate", &[]), 3.0 * 3.0);
 
         for (before, after) in before.iter().zip(&after) {
-            check_growth(before, after);
+            check_counters_are_monotonic(before, after);
             check_histograms(after);
         }
         let shown: BTreeSet<&str> = after
@@ -259,7 +260,7 @@ fn every_server_shows_what_dashboards_and_alerts_ask_for() {
             .chain(["janus_certificate_expiry_timestamp_seconds"])
             .collect();
         for file in ["grafana/janus.json", "prometheus/alerts.yml"] {
-            let asked = names_in(file);
+            let asked = metric_names_in(file);
             assert!(asked.len() > 10, "{file} asks for {asked:?}");
             let missing: Vec<&String> =
                 asked.iter().filter(|name| !shown.contains(name.as_str())).collect();
@@ -320,8 +321,8 @@ fn reference_rows(text: &str) -> BTreeSet<[String; 4]> {
         let mut lines = family.lines();
         let (name, help) = lines.next().unwrap().split_once(' ').unwrap();
         let (_, kind) = lines.next().unwrap().rsplit_once(' ').unwrap();
-        let names =
-            lines.flat_map(|it| labels(it.rsplit_once(' ').unwrap().0).unwrap().1.into_keys());
+        let names = lines
+            .flat_map(|it| parse_series(it.rsplit_once(' ').unwrap().0).unwrap().1.into_keys());
         let names = names.filter(|it| it != "le" && it != "quantile").map(|it| format!("`{it}`"));
         families.entry([name, kind, help]).or_default().extend(names);
     }
@@ -334,7 +335,7 @@ fn reference_rows(text: &str) -> BTreeSet<[String; 4]> {
 }
 
 /// Counters never decrease or disappear.
-fn check_growth(before: &Scrape, after: &Scrape) {
+fn check_counters_are_monotonic(before: &Scrape, after: &Scrape) {
     for (series, value) in &before.samples {
         let name = series.split('{').next().unwrap();
         if before.is_cumulative(name) {
@@ -345,11 +346,11 @@ fn check_growth(before: &Scrape, after: &Scrape) {
 }
 
 #[test]
-fn only_the_declared_type_says_whether_a_sample_may_shrink() {
+fn only_the_metric_type_determines_whether_a_sample_may_decrease() {
     let may_shrink = |family: &str, kind: &str, series: &str| {
         let text = |value| format!("# HELP {family} a\n# TYPE {family} {kind}\n{series} {value}\n");
         let [before, after] = [3, 2].map(|value| Scrape::parse("server".into(), &text(value)));
-        std::panic::catch_unwind(|| check_growth(&before, &after)).is_ok()
+        std::panic::catch_unwind(|| check_counters_are_monotonic(&before, &after)).is_ok()
     };
     assert!(may_shrink("connection_count", "gauge", "connection_count"));
     assert!(may_shrink("time", "summary", "time{quantile=\"0.5\"}"));
@@ -362,7 +363,7 @@ fn only_the_declared_type_says_whether_a_sample_may_shrink() {
 fn check_histograms(scrape: &Scrape) {
     let mut buckets: BTreeMap<String, Vec<(f64, f64)>> = BTreeMap::new();
     for (series, count) in &scrape.samples {
-        let (name, mut labels) = labels(series).unwrap();
+        let (name, mut labels) = parse_series(series).unwrap();
         if let Some(name) = name.strip_suffix("_bucket") {
             let end = labels.remove("le").unwrap().parse().unwrap();
             buckets.entry(format!("{name} {labels:?}")).or_default().push((end, *count));
@@ -377,7 +378,7 @@ fn check_histograms(scrape: &Scrape) {
 }
 
 #[test]
-fn who_cannot_prove_to_be_alive_is_healthy_but_not_ready() {
+fn a_broker_with_an_expired_lease_is_healthy_but_not_ready() {
     with_cluster(&[SHORT_TIMEOUTS, FULL_ENSEMBLE], |cluster| {
         let servers = servers(cluster);
         let ready = |endpoint: &str| {
@@ -407,7 +408,7 @@ fn who_cannot_prove_to_be_alive_is_healthy_but_not_ready() {
             });
             assert!(reason.contains("lease has expired"), "{server}: {reason}");
             assert_eq!(get(endpoint, "/healthz").0, 200, "{server}");
-            let samples = read(&get(endpoint, "/metrics").1).unwrap();
+            let samples = parse_exposition(&get(endpoint, "/metrics").1).unwrap();
             assert_eq!(samples["janus_broker_lease_valid"], 0.0, "{server}");
         }
         for coordinator in &coordinators {
@@ -457,9 +458,14 @@ fn logs_go_to_files_of_a_bounded_size_and_number() {
 }
 
 #[test]
-fn what_is_no_exposition_is_refused() {
+fn invalid_exposition_text_is_rejected() {
     let family = "# HELP a_total b\n# TYPE a_total counter\n";
-    assert_eq!(read(&format!("{family}a_total{{b=\"c\\\"}}\"}} 1\na_total 2\n")).unwrap().len(), 2);
+    assert_eq!(
+        parse_exposition(&format!("{family}a_total{{b=\"c\\\"}}\"}} 1\na_total 2\n"))
+            .unwrap()
+            .len(),
+        2
+    );
     for line in [
         "a_total{b=\"c\"} 1\na_total{b=\"c\"} 2",
         "a_total{b=c} 1",
@@ -474,6 +480,6 @@ fn what_is_no_exposition_is_refused() {
         "# HELP c d\n# TYPE c gauge\nc_total 1",
         "# HELP c d\n# TYPE c histogram\nc_bucket 1",
     ] {
-        assert!(read(&format!("{family}{line}\n")).is_err(), "{line}");
+        assert!(parse_exposition(&format!("{family}{line}\n")).is_err(), "{line}");
     }
 }

@@ -5,7 +5,7 @@ use std::time::Instant;
 use serde_json::json;
 use tests::{Cluster, eventually, report, with_any_cluster, with_cluster};
 
-fn fill(cluster: &Cluster, topic: &str, partition: usize, kilobytes: usize) {
+fn fill_partition(cluster: &Cluster, topic: &str, partition: usize, kilobytes: usize) {
     let mut state = partition as u64 + 1;
     let mut letter = || {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -22,7 +22,7 @@ fn replicas(cluster: &Cluster, topic: &str) -> Vec<Vec<i64>> {
     partitions.map(|it| serde_json::from_value(it["replicas"].clone()).unwrap()).collect()
 }
 
-fn bytes(cluster: &Cluster) -> Vec<u64> {
+fn bytes_per_broker(cluster: &Cluster) -> Vec<u64> {
     let status = cluster.status();
     status["brokers"]
         .as_array()
@@ -48,17 +48,19 @@ fn a_throttled_move_can_be_cancelled_or_resumed_and_leaves_no_throttle() {
     with_any_cluster(&[], |cluster| {
         cluster.json("topics create orders --partitions 2 --replication-factor 1");
         cluster.json("topics move orders --to 1");
-        (0..2).for_each(|partition| fill(cluster, "orders", partition, 3000));
+        (0..2).for_each(|partition| fill_partition(cluster, "orders", partition, 3000));
         let start_slow_move = || {
             let command = cluster.janus("topics move orders --to 2 --throttle 1kB").start();
             eventually("the move starts", || {
                 (replicas(cluster, "orders") == [[2, 1]; 2]).then_some(())
             });
-            eventually("the first batch arrives", || (bytes(cluster)[1] > 0).then_some(()));
+            eventually("the first batch arrives", || {
+                (bytes_per_broker(cluster)[1] > 0).then_some(())
+            });
             command
         };
         start_slow_move().kill();
-        assert!(has_throttles(cluster) && bytes(cluster)[1] < 3_000_000);
+        assert!(has_throttles(cluster) && bytes_per_broker(cluster)[1] < 3_000_000);
         assert_eq!(cluster.json("topics move --cancel")["cancelled"].as_array().unwrap().len(), 2);
         assert!(!has_throttles(cluster));
         assert_eq!(replicas(cluster, "orders"), [[1]; 2]);
@@ -95,7 +97,9 @@ fn a_throttled_move_can_be_cancelled_or_resumed_and_leaves_no_throttle() {
 fn a_cordoned_broker_gets_no_replicas_and_a_new_one_gets_its_share_of_bytes() {
     with_any_cluster(&[], |cluster| {
         cluster.create_topic("orders", 12, &[]);
-        (0..12).for_each(|partition| fill(cluster, "orders", partition, 50 * (partition + 1)));
+        (0..12).for_each(|partition| {
+            fill_partition(cluster, "orders", partition, 50 * (partition + 1))
+        });
         cluster.json("brokers add");
         cluster.json("brokers cordon 4");
         cluster.create_topic("empty", 24, &[]);
@@ -103,17 +107,17 @@ fn a_cordoned_broker_gets_no_replicas_and_a_new_one_gets_its_share_of_bytes() {
         let rejected = cluster.janus("topics move orders --to 4,1,2").run().failure(1);
         assert!(rejected.contains("cordoned"), "{rejected}");
         cluster.json("topics move --balance");
-        assert_eq!(bytes(cluster)[3], 0);
+        assert_eq!(bytes_per_broker(cluster)[3], 0);
 
         cluster.json("brokers uncordon 4");
         cluster.json("topics move --balance");
         cluster.wait_for_metadata();
-        let sizes = bytes(cluster);
+        let sizes = bytes_per_broker(cluster);
         assert!(sizes.iter().max().unwrap() * 10 <= sizes.iter().min().unwrap() * 11, "{sizes:?}");
         assert_eq!(replicas(cluster, "orders").iter().filter(|it| it.contains(&4)).count(), 9);
         assert_eq!(cluster.json("topics move --balance --dry-run")["moved"], json!([]));
 
-        let warning = |to| cluster.janus("topics move orders --dry-run --to").words(to).run();
+        let warning = |to| cluster.janus("topics move orders --dry-run --to").split_args(to).run();
         assert!(warning("1").success().stderr.contains("lowers the replication factor"));
         assert!(!warning("1,2,3").success().stderr.contains("replication factor"));
     });
@@ -123,7 +127,7 @@ fn a_cordoned_broker_gets_no_replicas_and_a_new_one_gets_its_share_of_bytes() {
 fn balancing_counts_the_rack_of_a_broker_that_is_cordoned_or_down() {
     with_any_cluster(&["--brokers 4"], |cluster| {
         for (id, rack) in (1..).zip(["a", "b", "c", "c"]) {
-            let path = cluster.data().join(format!("broker-{id}/server.properties"));
+            let path = cluster.data_dir().join(format!("broker-{id}/server.properties"));
             let text = std::fs::read_to_string(&path).unwrap();
             std::fs::write(&path, format!("{text}\nbroker.rack={rack}\n")).unwrap();
             cluster.json(&format!("restart broker {id}"));
@@ -148,8 +152,8 @@ fn soak_each_throttle_keeps_a_move_within_15_percent_of_its_rate() {
     with_cluster(&[], |cluster| {
         cluster.json("topics create orders --partitions 8 --replication-factor 1");
         cluster.json("topics move orders --to 1");
-        (0..8).for_each(|partition| fill(cluster, "orders", partition, 8000));
-        let size = bytes(cluster)[0] as f64;
+        (0..8).for_each(|partition| fill_partition(cluster, "orders", partition, 8000));
+        let size = bytes_per_broker(cluster)[0] as f64;
         let measure = |name: &str, command: &str| {
             let start = Instant::now();
             cluster.json(command);

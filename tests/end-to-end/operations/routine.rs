@@ -3,24 +3,23 @@
 use serde_json::{Value, json};
 use tests::{Cluster, eventually, with_cluster};
 
-/// Ids of the brokers in the status.
-fn brokers(status: &Value) -> Vec<i64> {
+fn broker_ids(status: &Value) -> Vec<i64> {
     let brokers = status["brokers"].as_array().unwrap();
     brokers.iter().map(|broker| broker["id"].as_i64().unwrap()).collect()
 }
 
 /// How many replicas a broker holds.
-fn replicas(status: &Value, id: i64) -> &Value {
+fn replica_count(status: &Value, id: i64) -> &Value {
     let brokers = status["brokers"].as_array().unwrap();
     &brokers.iter().find(|broker| broker["id"] == id).unwrap()["replicas"]
 }
 
-fn healthy(cluster: &Cluster) -> Value {
+fn wait_until_healthy(cluster: &Cluster) -> Value {
     cluster.wait_for_status("all is well", |status| status["health"] == "healthy")
 }
 
 /// Waits for a status with a problem that starts with `begin`.
-fn problem(cluster: &Cluster, begin: &str) -> Value {
+fn wait_for_problem(cluster: &Cluster, begin: &str) -> Value {
     cluster.wait_for_status(begin, |status| {
         let problems = status["problems"].as_array().unwrap().iter();
         problems.filter_map(Value::as_str).any(|problem| problem.starts_with(begin))
@@ -28,20 +27,20 @@ fn problem(cluster: &Cluster, begin: &str) -> Value {
 }
 
 #[test]
-fn a_day_with_it() {
+fn routine_operations_work_in_sequence() {
     with_cluster(&[], |cluster| {
         cluster.json("topics create orders --partitions 4");
         cluster.janus("produce orders").input("a\nb\nc\n").success();
         cluster.janus("consume orders --group billing --from-beginning --max 3").success();
-        assert_eq!(brokers(&healthy(cluster)), [1, 2, 3]);
+        assert_eq!(broker_ids(&wait_until_healthy(cluster)), [1, 2, 3]);
 
         assert_eq!(cluster.json("brokers add")["id"], 4);
-        let status = healthy(cluster);
-        assert_eq!((brokers(&status), replicas(&status, 4)), (vec![1, 2, 3, 4], &json!(0)));
+        let status = wait_until_healthy(cluster);
+        assert_eq!((broker_ids(&status), replica_count(&status, 4)), (vec![1, 2, 3, 4], &json!(0)));
 
         cluster.json("topics move orders --to 4,2,3");
-        let status = healthy(cluster);
-        assert_eq!(replicas(&status, 4), 4);
+        let status = wait_until_healthy(cluster);
+        assert_eq!(replica_count(&status, 4), 4);
         let topic = &cluster.json("topics describe orders")[0];
         for partition in topic["partitions"].as_array().unwrap() {
             assert_eq!(partition["leader"], partition["replicas"][0], "{partition}");
@@ -55,9 +54,9 @@ fn a_day_with_it() {
         assert!(mistyped.contains("broker 11 does not exist"), "{mistyped}");
         cluster.json("brokers drain 1");
         assert_eq!(cluster.json("brokers drain 1")["moved"], 0);
-        assert_eq!(replicas(&healthy(cluster), 1), 0);
+        assert_eq!(replica_count(&wait_until_healthy(cluster), 1), 0);
         cluster.json("brokers remove 1");
-        assert_eq!(brokers(&healthy(cluster)), [2, 3, 4]);
+        assert_eq!(broker_ids(&wait_until_healthy(cluster)), [2, 3, 4]);
 
         assert_eq!(cluster.json("groups describe billing")["lag"], 0);
         cluster.json("groups reset-offsets billing --topic orders --to -1h --execute");
@@ -66,11 +65,11 @@ fn a_day_with_it() {
         cluster.kill("broker 2");
         // Poll, because the broker is reported as down before its partitions have new leaders.
         eventually("the cluster is only degraded", || {
-            let status = problem(cluster, "broker 2 is down; `janus start broker 2`");
+            let status = wait_for_problem(cluster, "broker 2 is down; `janus start broker 2`");
             (status["health"] == "degraded" && status["offline"] == 0).then_some(())
         });
         cluster.kill("broker 3");
-        let status = problem(cluster, "54 partitions have fewer in-sync replicas");
+        let status = wait_for_problem(cluster, "54 partitions have fewer in-sync replicas");
         assert_eq!(status["health"], "failing");
         let refused = cluster.janus("produce orders --timeout 4").input("d\n").run().failure(1);
         assert!(
@@ -78,7 +77,7 @@ fn a_day_with_it() {
             "{refused}"
         );
         cluster.json("start all");
-        healthy(cluster);
+        wait_until_healthy(cluster);
 
         cluster.json("down");
         let status = cluster.status();

@@ -20,13 +20,13 @@ const REJECTED: &str = "metadata store rejected";
 
 /// Runs the commands under `heading` of a manual page written for raft mode, and returns their
 /// output.
-fn runbook(cluster: &Cluster, page: &str, heading: &str) -> String {
-    follow(cluster, page, heading, Mode::Raft, &[])
+fn run_runbook(cluster: &Cluster, page: &str, heading: &str) -> String {
+    run_runbook_with(cluster, page, heading, Mode::Raft, &[])
 }
 
-/// Like [`runbook`], with extra shell variables, for a page whose sample output is from mode
+/// Like [`run_runbook`], with extra shell variables, for a page whose sample output is from mode
 /// `shown`.
-fn follow(
+fn run_runbook_with(
     cluster: &Cluster,
     page: &str,
     heading: &str,
@@ -44,12 +44,12 @@ fn follow(
     });
     let shell = || {
         let shell = Program::new("bash")
-            .variable("PATH", &format!("{}:{}", variable("JANUS_BIN_DIR"), variable("PATH")))
-            .variable("JANUS_BOOTSTRAP", "")
-            .variable("JANUS_DATA", cluster.data().to_str().unwrap())
-            .variable("CONTROLLERS", &voters.clone().map(|it| it.1).join(","))
-            .variable("CLUSTER_ID", &cluster_id);
-        variables.iter().fold(shell, |shell, (name, value)| shell.variable(name, value))
+            .env("PATH", &format!("{}:{}", variable("JANUS_BIN_DIR"), variable("PATH")))
+            .env("JANUS_BOOTSTRAP", "")
+            .env("JANUS_DATA", cluster.data_dir().to_str().unwrap())
+            .env("CONTROLLERS", &voters.clone().map(|it| it.1).join(","))
+            .env("CLUSTER_ID", &cluster_id);
+        variables.iter().fold(shell, |shell, (name, value)| shell.env(name, value))
     };
     let mut steps = examples(page);
     steps.retain(|it| it.heading == heading && (it.is_for_local || !it.is_for_machine));
@@ -62,7 +62,7 @@ fn follow(
 }
 
 fn path(cluster: &Cluster, server: &str, name: &str) -> PathBuf {
-    cluster.data().join(server.replace(' ', "-")).join(name)
+    cluster.data_dir().join(server.replace(' ', "-")).join(name)
 }
 
 fn property(cluster: &Cluster, server: &str, file: &str, key: &str) -> String {
@@ -70,15 +70,17 @@ fn property(cluster: &Cluster, server: &str, file: &str, key: &str) -> String {
     text.lines().find_map(|line| line.strip_prefix(&format!("{key}="))).unwrap().to_owned()
 }
 
-fn each(cluster: &Cluster, command: &str, servers: &[&str]) {
+fn run_on_each(cluster: &Cluster, command: &str, servers: &[&str]) {
     for server in servers {
         cluster.json(&format!("{command} {server}"));
     }
 }
 
 fn kill_all(cluster: &Cluster) {
-    for server in
-        ["broker 1", "broker 2", "broker 3"].iter().chain(&CONTROLLERS).chain(store(cluster))
+    for server in ["broker 1", "broker 2", "broker 3"]
+        .iter()
+        .chain(&CONTROLLERS)
+        .chain(store_servers(cluster))
     {
         let killed = cluster.janus(&format!("kill {server}")).run();
         assert!(killed.status.success() || killed.stderr.contains("is not running"), "{killed}");
@@ -86,7 +88,7 @@ fn kill_all(cluster: &Cluster) {
 }
 
 /// The servers that hold the metadata.
-fn store(cluster: &Cluster) -> &'static [&'static str] {
+fn store_servers(cluster: &Cluster) -> &'static [&'static str] {
     match cluster.mode {
         Mode::Raft => &CONTROLLERS,
         Mode::ZooKeeper => &["zookeeper 1"],
@@ -127,7 +129,7 @@ fn create_orders(cluster: &Cluster, configs: &[&str]) {
 }
 
 /// Sets up the topic `orders` with ten records and broker 1 as its leader.
-fn begin(cluster: &Cluster) {
+fn set_up_orders_topic(cluster: &Cluster) {
     cluster.expect_error(REJECTED);
     create_orders(cluster, &[]);
     produce(cluster, "orders", 0, 0..10);
@@ -168,51 +170,51 @@ fn shown_output_may_differ_only_in_numbers_ids_and_paths() {
 }
 
 #[test]
-fn lost_store() {
+fn lost_store_runbook_works() {
     with_cluster(&[SHORT_TIMEOUTS], |cluster| {
-        begin(cluster);
+        set_up_orders_topic(cluster);
         continue_without_broker_1(cluster);
-        each(cluster, "kill", &CONTROLLERS);
+        run_on_each(cluster, "kill", &CONTROLLERS);
         if cluster.mode == Mode::ZooKeeper {
-            each(cluster, "kill", store(cluster));
+            run_on_each(cluster, "kill", store_servers(cluster));
         }
-        wipe(cluster, store(cluster));
-        runbook(cluster, RECOVERY, "Lost store");
+        wipe(cluster, store_servers(cluster));
+        run_runbook(cluster, RECOVERY, "Lost store");
         verify_both_topics(cluster);
     });
 }
 
 #[test]
-fn restored_backup() {
+fn restored_backup_runbook_works() {
     with_cluster(&[SHORT_TIMEOUTS], |cluster| {
-        begin(cluster);
-        each(cluster, "pause", store(cluster));
-        for server in store(cluster) {
+        set_up_orders_topic(cluster);
+        run_on_each(cluster, "pause", store_servers(cluster));
+        for server in store_servers(cluster) {
             let (data, backup) = (path(cluster, server, "data"), path(cluster, server, "backup"));
-            Program::new("cp").words("-a").argument(data).argument(backup).success();
+            Program::new("cp").split_args("-a").argument(data).argument(backup).success();
         }
-        each(cluster, "resume", store(cluster));
+        run_on_each(cluster, "resume", store_servers(cluster));
         continue_without_broker_1(cluster);
         kill_all(cluster);
-        for server in store(cluster) {
+        for server in store_servers(cluster) {
             fs::remove_dir_all(path(cluster, server, "data")).unwrap();
             fs::rename(path(cluster, server, "backup"), path(cluster, server, "data")).unwrap();
         }
-        runbook(cluster, RECOVERY, "Restored backup");
+        run_runbook(cluster, RECOVERY, "Restored backup");
         verify_both_topics(cluster);
     });
 }
 
 fn backup_runbook(cluster: &Cluster, heading: &str, variables: &[(&str, &str)]) {
-    let directory = cluster.folder().join("backup");
+    let directory = cluster.scratch_dir().join("backup");
     fs::create_dir_all(&directory).unwrap();
     let mut variables = variables.to_vec();
     variables.push(("BACKUP", directory.to_str().unwrap()));
-    follow(cluster, BACKUP, heading, cluster.mode, &variables);
+    run_runbook_with(cluster, BACKUP, heading, cluster.mode, &variables);
 }
 
 #[test]
-fn offline_backup() {
+fn offline_backup_runbook_works() {
     with_cluster(&[SHORT_TIMEOUTS], |cluster| {
         create_orders(cluster, &[]);
         produce(cluster, "orders", 0, 0..10);
@@ -225,9 +227,9 @@ fn offline_backup() {
 }
 
 #[test]
-fn rolling_backup() {
+fn rolling_backup_runbook_works() {
     with_cluster(&[SHORT_TIMEOUTS], |cluster| {
-        begin(cluster);
+        set_up_orders_topic(cluster);
         for id in 1..=3_u32 {
             if id == 2 {
                 cluster.create_topic("later", 1, &[]);
@@ -253,7 +255,7 @@ fn rolling_backup() {
 #[test]
 fn backups_of_controllers_with_two_leaders_in_one_term() {
     with_cluster_in(Mode::Raft, &[SHORT_TIMEOUTS], |cluster| {
-        begin(cluster);
+        set_up_orders_topic(cluster);
         let active = format!("controller {}", cluster.active_controller());
         let newest = active.as_str();
         let standbys: Vec<&str> = CONTROLLERS.into_iter().filter(|it| *it != newest).collect();
@@ -261,19 +263,19 @@ fn backups_of_controllers_with_two_leaders_in_one_term() {
         let servers = ["broker 1", "broker 2", "broker 3", first, second, newest];
         for server in servers {
             if server == newest {
-                each(cluster, "stop", &[newest]);
-                each(cluster, "start", &[newest]);
+                run_on_each(cluster, "stop", &[newest]);
+                run_on_each(cluster, "start", &[newest]);
                 cluster.create_topic("later", 1, &[]);
             } else if server == second {
                 // Commit one more change, so that this controller's raft log is longer than that of
                 // `first`.
                 cluster.json("topics alter orders --config retention.ms=987654321");
             }
-            each(cluster, "stop", &[server]);
+            run_on_each(cluster, "stop", &[server]);
             let (data, backup) = (path(cluster, server, "data"), path(cluster, server, "backup"));
-            Program::new("cp").words("-a").argument(data).argument(backup).success();
+            Program::new("cp").split_args("-a").argument(data).argument(backup).success();
             if server != second {
-                each(cluster, "start", &[server]);
+                run_on_each(cluster, "start", &[server]);
                 cluster.wait_until_in_sync();
             }
         }
@@ -282,9 +284,9 @@ fn backups_of_controllers_with_two_leaders_in_one_term() {
         for server in servers {
             fs::rename(path(cluster, server, "backup"), path(cluster, server, "data")).unwrap();
         }
-        each(cluster, "start --no-wait", &servers[..5]);
+        run_on_each(cluster, "start --no-wait", &servers[..5]);
         cluster.wait_until_in_sync();
-        each(cluster, "start --no-wait", &[newest]);
+        run_on_each(cluster, "start --no-wait", &[newest]);
         cluster.wait_for_status("the store is rejected", |it| it["store_problem"].is_string());
         cluster.json("mode recover --yes");
         verify(cluster, "orders", 0, 10);
@@ -294,7 +296,7 @@ fn backups_of_controllers_with_two_leaders_in_one_term() {
 /// Destroys the raft quorum by wiping every controller but 101, whose stale metadata still has
 /// broker 1 as the partition leader.
 fn lose_quorum(cluster: &Cluster) {
-    begin(cluster);
+    set_up_orders_topic(cluster);
     cluster.json("stop controller 101");
     continue_without_broker_1(cluster);
     kill_all(cluster);
@@ -302,10 +304,10 @@ fn lose_quorum(cluster: &Cluster) {
 }
 
 #[test]
-fn lost_quorum() {
+fn lost_quorum_runbook_works() {
     with_cluster_in(Mode::Raft, &[SHORT_TIMEOUTS], |cluster| {
         lose_quorum(cluster);
-        let output = runbook(cluster, RECOVERY, "Lost quorum");
+        let output = run_runbook(cluster, RECOVERY, "Lost quorum");
         assert!(output.contains("is not a voter; run `janus quorum add 102@"), "{output}");
         cluster.json("kill controller 101");
         verify_both_topics(cluster);
@@ -313,10 +315,10 @@ fn lost_quorum() {
 }
 
 #[test]
-fn silent_brokers() {
+fn runbook_for_unreachable_brokers_works() {
     with_cluster_in(Mode::Raft, &[SHORT_TIMEOUTS], |cluster| {
         lose_quorum(cluster);
-        each(cluster, "start --no-wait", &["controller 101", "broker 1"]);
+        run_on_each(cluster, "start --no-wait", &["controller 101", "broker 1"]);
         let report = cluster.json("quorum recover --yes");
         assert_eq!(
             report["waiting"],
@@ -327,18 +329,18 @@ fn silent_brokers() {
             let format = cluster.janus(&format!("format --cluster-id {id} --config"));
             format.argument(path(cluster, server, "server.properties")).success();
         }
-        runbook(cluster, RECOVERY, "Silent brokers");
+        run_runbook(cluster, RECOVERY, "Silent brokers");
         verify_both_topics(cluster);
     });
 }
 
 #[test]
-fn wrong_chroot() {
+fn wrong_chroot_runbook_works() {
     with_cluster_in(Mode::ZooKeeper, &[SHORT_TIMEOUTS], |cluster| {
-        begin(cluster);
+        set_up_orders_topic(cluster);
         let right = property(cluster, CONTROLLERS[0], "server.properties", "zookeeper.connect");
-        each(cluster, "stop", &["broker 1", "broker 2", "broker 3"]);
-        each(cluster, "stop", &CONTROLLERS);
+        run_on_each(cluster, "stop", &["broker 1", "broker 2", "broker 3"]);
+        run_on_each(cluster, "stop", &CONTROLLERS);
         for server in CONTROLLERS {
             let file = path(cluster, server, "server.properties");
             let text = fs::read_to_string(&file).unwrap();
@@ -346,7 +348,7 @@ fn wrong_chroot() {
         }
         let error = cluster.janus("start all").run().failure(1);
         assert!(error.contains("janus mode recover"), "{error}");
-        follow(
+        run_runbook_with(
             cluster,
             RECOVERY,
             "Wrong chroot",
@@ -359,7 +361,7 @@ fn wrong_chroot() {
 }
 
 #[test]
-fn lost_disk() {
+fn lost_disk_runbook_works() {
     with_cluster(&[SHORT_TIMEOUTS], |cluster| {
         cluster.expect_error("orders-0");
         create_orders(cluster, &["min.insync.replicas=1"]);
@@ -368,9 +370,9 @@ fn lost_disk() {
         // prefer broker 3, although it comes later in the replica assignment.
         cluster.json("stop broker 2");
         produce(cluster, "orders", 0, 10..110);
-        each(cluster, "stop", &["broker 3", "broker 1"]);
+        run_on_each(cluster, "stop", &["broker 3", "broker 1"]);
         wipe(cluster, &["broker 1"]);
-        let output = runbook(cluster, RECOVERY, "Lost disk");
+        let output = run_runbook(cluster, RECOVERY, "Lost disk");
         assert!(output.contains("only on brokers [1]: orders-0"), "{output}");
         verify(cluster, "orders", 0, 110);
         assert_eq!(cluster.json("mode status")["generation"], 1);
@@ -396,45 +398,45 @@ fn a_leader_without_its_log_is_described_as_offline_below_level_4() {
 }
 
 #[test]
-fn lost_controller_disk_and_restarts() {
+fn lost_controller_disk_and_restart_runbooks_work() {
     with_cluster_in(Mode::Raft, &[SHORT_TIMEOUTS], |cluster| {
         create_orders(cluster, &[]);
         produce(cluster, "orders", 0, 0..10);
         cluster.json("stop controller 103");
         wipe(cluster, &["controller 103"]);
-        runbook(cluster, RECOVERY, "Lost controller disk");
-        runbook(cluster, RESTARTS, "Rolling restart");
-        runbook(cluster, RESTARTS, "May this server stop?");
+        run_runbook(cluster, RECOVERY, "Lost controller disk");
+        run_runbook(cluster, RESTARTS, "Rolling restart");
+        run_runbook(cluster, RESTARTS, "May this server stop?");
         verify(cluster, "orders", 0, 10);
     });
 }
 
 #[test]
-fn halted_followers_and_strays() {
+fn halted_follower_and_stray_runbooks_work() {
     let settings = ["min.insync.replicas=1", "janus.unclean.recovery.timeout.ms=0"];
     with_cluster_in(Mode::Raft, &settings, |cluster| {
         cluster.expect_error("stopped replicating");
         let log = |broker, name| cluster.log_dir(broker).join(name);
         let copy = |from: PathBuf, to: PathBuf| {
-            Program::new("cp").words("-a").argument(from).argument(to).success();
+            Program::new("cp").split_args("-a").argument(from).argument(to).success();
         };
         create_orders(cluster, &[]);
         produce(cluster, "orders", 0, 0..10);
-        copy(log(1, "orders-0"), cluster.folder().join("backup"));
+        copy(log(1, "orders-0"), cluster.scratch_dir().join("backup"));
         // Send the last record separately, so that the followers learn that the earlier ones are
         // committed.
         produce(cluster, "orders", 0, 10..109);
         produce(cluster, "orders", 0, 109..110);
-        each(cluster, "kill", &["broker 2", "broker 3"]);
+        run_on_each(cluster, "kill", &["broker 2", "broker 3"]);
         eventually("broker 1 is alone in the ISR", || {
             let described = cluster.json("topics describe orders");
             (described[0]["partitions"][0]["isr"] == json!([1])).then_some(())
         });
         cluster.json("kill broker 1");
         fs::remove_dir_all(log(1, "orders-0")).unwrap();
-        copy(cluster.folder().join("backup"), log(1, "orders-0"));
+        copy(cluster.scratch_dir().join("backup"), log(1, "orders-0"));
         cluster.json("start all");
-        runbook(cluster, STRAYS, "A follower has halted");
+        run_runbook(cluster, STRAYS, "A follower has halted");
         verify(cluster, "orders", 0, 110);
 
         // Give every broker a log of a topic that is not in the metadata.
@@ -445,13 +447,13 @@ fn halted_followers_and_strays() {
             fs::write(log(broker, "invoices-0/partition.metadata"), id).unwrap();
         }
         cluster.json("up --detach");
-        runbook(cluster, STRAYS, "A broker has strays");
+        run_runbook(cluster, STRAYS, "A broker has strays");
         verify(cluster, "invoices", 0, 120);
     });
 }
 
 #[test]
-fn locked_out() {
+fn lockout_runbook_works() {
     with_cluster_in(Mode::Raft, &[SHORT_TIMEOUTS, "--secure"], |cluster| {
         // Check that broker 1 does not require client certificates, which matches the brokers that
         // `janus deploy init` configures.
@@ -461,13 +463,13 @@ fn locked_out() {
         cluster.json("users delete admin --yes");
 
         let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-        let security = cluster.data().join("security");
+        let security = cluster.data_dir().join("security");
         let variables = [
             ("CONFIG", config.to_str().unwrap()),
             ("RESCUE", &format!("localhost:{port}")),
             ("SECURITY", security.to_str().unwrap()),
         ];
-        follow(cluster, USERS, "Locked out", Mode::Raft, &variables);
+        run_runbook_with(cluster, USERS, "Locked out", Mode::Raft, &variables);
         assert_eq!(fs::read_to_string(&config).unwrap(), text);
         cluster.json("topics create orders");
     });
@@ -480,8 +482,8 @@ fn locked_out() {
 #[ignore = "make soak"]
 fn soak_repeated_recoveries_from_one_export() {
     with_cluster_in(Mode::Raft, &[SHORT_TIMEOUTS], |cluster| {
-        begin(cluster);
-        let export = cluster.folder().join("cluster.json");
+        set_up_orders_topic(cluster);
+        let export = cluster.scratch_dir().join("cluster.json");
         cluster.janus("metadata export").argument(&export).success();
         cluster.json("topics alter orders --partitions 2");
         produce(cluster, "orders", 1, 0..30);

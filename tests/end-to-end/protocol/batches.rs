@@ -13,7 +13,7 @@ use kafka::{Chunks, ErrorCode};
 use records::{BatchBuilder, Codec, HEADER_BYTES, compress, crc32c};
 use tests::{Cluster, Mode, eventually, janus, with_cluster_in};
 
-use crate::support::wire::ask;
+use crate::support::wire::call;
 
 const DAY_MS: i64 = 86_400_000;
 /// The frame descriptor of LZ4 with linked blocks of 64 KiB.
@@ -28,7 +28,7 @@ fn now_ms() -> i64 {
 
 /// Builds a batch as kafka-go does, with the last record's timestamp as the header's maximum. Only
 /// the record at index 1 has a key.
-fn timed(codec: Codec, timestamps: &[i64]) -> Vec<u8> {
+fn batch_with_timestamps(codec: Codec, timestamps: &[i64]) -> Vec<u8> {
     let mut builder = BatchBuilder::new(0);
     (builder.compression, builder.max_timestamp) = (codec, timestamps.last().copied());
     for (index, timestamp) in timestamps.iter().enumerate() {
@@ -39,8 +39,8 @@ fn timed(codec: Codec, timestamps: &[i64]) -> Vec<u8> {
 
 /// Builds a batch of three records, applies `edit` to its bytes, and then recomputes its length and
 /// CRC.
-fn edited(codec: Codec, edit: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
-    let mut batch = timed(codec, &[now_ms(); 3]);
+fn edited_batch(codec: Codec, edit: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+    let mut batch = batch_with_timestamps(codec, &[now_ms(); 3]);
     edit(&mut batch);
     let (length, crc) = (batch.len() as i32 - 12, crc32c(&batch[21..]));
     batch[8..12].copy_from_slice(&length.to_be_bytes());
@@ -48,17 +48,17 @@ fn edited(codec: Codec, edit: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     batch
 }
 
-/// Like [`edited`], but edits the records before compression.
-fn edited_records(codec: Codec, edit: fn(&mut Vec<u8>)) -> Vec<u8> {
-    edited(codec, |batch| {
-        let mut records = timed(Codec::None, &[0; 3]).split_off(HEADER_BYTES);
+/// Like [`edited_batch`], but edits the records before compression.
+fn batch_with_edited_records(codec: Codec, edit: fn(&mut Vec<u8>)) -> Vec<u8> {
+    edited_batch(codec, |batch| {
+        let mut records = batch_with_timestamps(Codec::None, &[0; 3]).split_off(HEADER_BYTES);
         edit(&mut records);
         batch.splice(HEADER_BYTES.., compress(codec, &records));
     })
 }
 
-fn counted(codec: Codec, count: i32, last_offset_delta: i32) -> Vec<u8> {
-    edited(codec, |batch| {
+fn batch_with_count(codec: Codec, count: i32, last_offset_delta: i32) -> Vec<u8> {
+    edited_batch(codec, |batch| {
         batch[23..27].copy_from_slice(&last_offset_delta.to_be_bytes());
         batch[57..61].copy_from_slice(&count.to_be_bytes());
     })
@@ -93,7 +93,7 @@ impl Topic {
             vec![TopicProduceData { name: self.name.into(), partition_data, ..Default::default() }];
         let request =
             ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data, ..Default::default() };
-        let response = ask(&mut self.leader, &request, version);
+        let response = call(&mut self.leader, &request, version);
         let response = &response.responses[0].partition_responses[0];
         (
             response.error_code.into(),
@@ -105,7 +105,7 @@ impl Topic {
         let partitions = vec![ListOffsetsPartition { timestamp, ..Default::default() }];
         let topics = vec![ListOffsetsTopic { name: self.name.into(), partitions }];
         let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
-        ask(&mut self.leader, &request, 7).topics[0].partitions[0].offset
+        call(&mut self.leader, &request, 7).topics[0].partitions[0].offset
     }
 }
 
@@ -125,43 +125,52 @@ fn check_responses(bootstrap: &str) {
         }
     };
     for codec in Codec::ALL {
-        let around = |timestamp| timed(codec, &[now, timestamp, now]);
+        let around = |timestamp| batch_with_timestamps(codec, &[now, timestamp, now]);
         expect("yesterday", recent, around(now - DAY_MS), InvalidTimestamp, &[1]);
         expect("tomorrow", recent, around(now + DAY_MS), InvalidTimestamp, &[1]);
         expect("no timestamp", recent, around(-1), ErrorCode::None, &[]);
         expect("tomorrow, stamped", stamped, around(now + DAY_MS), ErrorCode::None, &[]);
         expect("no keys", compact, around(now), InvalidRecord, &[0, 2]);
         expect("no keys, tomorrow", compact, around(now + DAY_MS), InvalidTimestamp, &[0, 1, 2]);
-        expect("1969", plain, timed(codec, &[-DAY_MS]), ErrorCode::None, &[]);
-        expect("1969, stamped", stamped, timed(codec, &[-DAY_MS]), ErrorCode::None, &[]);
+        expect("1969", plain, batch_with_timestamps(codec, &[-DAY_MS]), ErrorCode::None, &[]);
+        expect(
+            "1969, stamped",
+            stamped,
+            batch_with_timestamps(codec, &[-DAY_MS]),
+            ErrorCode::None,
+            &[],
+        );
         expect(
             "timestamp type",
             stamped,
-            edited(codec, |it| it[22] |= 8),
+            edited_batch(codec, |it| it[22] |= 8),
             InvalidTimestamp,
             &[0, 1, 2],
         );
         for (case, batch) in [
-            ("count too high", counted(codec, 4, 3)),
-            ("count too low", counted(codec, 2, 1)),
-            ("count beyond the offsets", counted(codec, 3, 1)),
-            ("negative count", counted(codec, -1, 2)),
-            ("negative offset range", counted(codec, 3, -1)),
-            ("base offset", edited(codec, |it| it[7] = 1)),
-            ("control batch", edited(codec, |it| it[22] |= 0x20)),
-            ("producer id without sequence", edited(codec, |it| it[43..53].fill(0))),
-            ("format v1", edited(codec, |it| it[16] = 1)),
+            ("count too high", batch_with_count(codec, 4, 3)),
+            ("count too low", batch_with_count(codec, 2, 1)),
+            ("count beyond the offsets", batch_with_count(codec, 3, 1)),
+            ("negative count", batch_with_count(codec, -1, 2)),
+            ("negative offset range", batch_with_count(codec, 3, -1)),
+            ("base offset", edited_batch(codec, |it| it[7] = 1)),
+            ("control batch", edited_batch(codec, |it| it[22] |= 0x20)),
+            ("producer id without sequence", edited_batch(codec, |it| it[43..53].fill(0))),
+            ("format v1", edited_batch(codec, |it| it[16] = 1)),
             ("two batches", around(now).repeat(2)),
-            ("truncated record", edited_records(codec, |it| it.truncate(it.len() - 1))),
-            ("negative header count", edited_records(codec, |it| *it.last_mut().unwrap() = 1)),
+            ("truncated record", batch_with_edited_records(codec, |it| it.truncate(it.len() - 1))),
+            (
+                "negative header count",
+                batch_with_edited_records(codec, |it| *it.last_mut().unwrap() = 1),
+            ),
         ] {
             expect(case, plain, batch, InvalidRecord, &[]);
         }
     }
     for (case, batch) in [
-        ("not gzip", edited(Codec::None, |it| it[22] = Codec::Gzip.id())),
-        ("truncated gzip", edited(Codec::Gzip, |it| it.truncate(it.len() - 12))),
-        ("linked lz4", edited(Codec::Lz4, |it| it[65..68].copy_from_slice(&LZ4_LINKED))),
+        ("not gzip", edited_batch(Codec::None, |it| it[22] = Codec::Gzip.id())),
+        ("truncated gzip", edited_batch(Codec::Gzip, |it| it.truncate(it.len() - 12))),
+        ("linked lz4", edited_batch(Codec::Lz4, |it| it[65..68].copy_from_slice(&LZ4_LINKED))),
     ] {
         expect(case, plain, batch, UnknownServerError, &[]);
     }
@@ -171,7 +180,7 @@ fn check_responses(bootstrap: &str) {
     expect("8 MiB decompressed", plain, large.build().unwrap().to_vec(), ErrorCode::None, &[]);
     assert!(wrong.is_empty(), "{wrong:#?}");
     assert_eq!(
-        plain.produce(timed(Codec::Zstd, &[now]), 6).0,
+        plain.produce(batch_with_timestamps(Codec::Zstd, &[now]), 6).0,
         ErrorCode::UnsupportedCompressionType
     );
     assert_eq!(plain.list_offset(-1), 6, "only accepted records are in the log");
@@ -179,11 +188,14 @@ fn check_responses(bootstrap: &str) {
 
 fn check_offsets_by_timestamp(cluster: &Cluster) {
     let mut topic = Topic::create(&cluster.bootstrap, "times", "retention.ms=-1");
-    assert_eq!(topic.produce(timed(Codec::None, &[1000, 5000, 3000, 2000]), 11).0, ErrorCode::None);
+    assert_eq!(
+        topic.produce(batch_with_timestamps(Codec::None, &[1000, 5000, 3000, 2000]), 11).0,
+        ErrorCode::None
+    );
     let by_timestamp = topic.list_offset(4000);
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 2 }];
     let topics = vec![DeleteRecordsTopic { name: topic.name.into(), partitions }];
-    ask(&mut topic.leader, &DeleteRecordsRequest { topics, timeout_ms: 30_000 }, 2);
+    call(&mut topic.leader, &DeleteRecordsRequest { topics, timeout_ms: 30_000 }, 2);
     assert_eq!((by_timestamp, topic.list_offset(-3)), (1, 2));
 }
 
@@ -193,7 +205,7 @@ pub(crate) fn invalid_batches_are_rejected(cluster: &Cluster) {
 }
 
 /// A batch of one record from an idempotent producer.
-fn sequenced(producer_id: i64, sequence: i32, value_bytes: usize) -> Vec<u8> {
+fn idempotent_batch(producer_id: i64, sequence: i32, value_bytes: usize) -> Vec<u8> {
     let mut builder = BatchBuilder::new(0);
     (builder.producer_id, builder.producer_epoch) = (producer_id, 0);
     builder.base_sequence = sequence;
@@ -206,32 +218,36 @@ pub(crate) fn a_rejected_first_batch_is_not_overtaken(cluster: &Cluster) {
     let mut topic = Topic::create(&cluster.bootstrap, "overtaking", "max.message.bytes=1000");
     let mut send = |batch: Vec<u8>| topic.produce(batch, 11).0;
     eventually("the log lets a producer start at any sequence", || {
-        (send(sequenced(1, 5, 1)) == ErrorCode::None).then_some(())
+        (send(idempotent_batch(1, 5, 1)) == ErrorCode::None).then_some(())
     });
-    let mut corrupt = sequenced(2, 0, 1);
+    let mut corrupt = idempotent_batch(2, 0, 1);
     *corrupt.last_mut().unwrap() ^= 1;
-    let rejections = [(2, corrupt, CorruptMessage), (3, sequenced(3, 0, 2000), MessageTooLarge)];
+    let rejections =
+        [(2, corrupt, CorruptMessage), (3, idempotent_batch(3, 0, 2000), MessageTooLarge)];
     for (producer_id, first, error) in rejections {
         assert_eq!(send(first), error);
-        assert_eq!(send(sequenced(producer_id, 1, 1)), NotEnoughReplicas);
-        assert_eq!(send(sequenced(producer_id, 2, 1)), NotEnoughReplicas);
+        assert_eq!(send(idempotent_batch(producer_id, 1, 1)), NotEnoughReplicas);
+        assert_eq!(send(idempotent_batch(producer_id, 2, 1)), NotEnoughReplicas);
         for sequence in 0..3 {
-            assert_eq!(send(sequenced(producer_id, sequence, 1)), ErrorCode::None);
+            assert_eq!(send(idempotent_batch(producer_id, sequence, 1)), ErrorCode::None);
         }
     }
-    assert_eq!(send(sequenced(4, 0, 2000)), MessageTooLarge);
+    assert_eq!(send(idempotent_batch(4, 0, 2000)), MessageTooLarge);
     eventually("a producer that skips its first batch gets a final error", || {
-        (send(sequenced(4, 1, 1)) == ErrorCode::OutOfOrderSequenceNumber).then_some(())
+        (send(idempotent_batch(4, 1, 1)) == ErrorCode::OutOfOrderSequenceNumber).then_some(())
     });
     assert_eq!(topic.list_offset(-1), 7);
 }
 
 #[test]
-fn compressed_batches_can_be_trusted() {
+fn validation_of_compressed_records_can_be_disabled() {
     with_cluster_in(Mode::Raft, &["janus.produce.validate.compressed.records=false"], |cluster| {
         let mut topic = Topic::create(&cluster.bootstrap, "trusted", "retention.ms=-1");
-        assert_eq!(topic.produce(counted(Codec::Lz4, 4, 3), 11).0, ErrorCode::None);
-        assert_eq!(topic.produce(counted(Codec::None, 4, 3), 11).0, ErrorCode::InvalidRecord);
+        assert_eq!(topic.produce(batch_with_count(Codec::Lz4, 4, 3), 11).0, ErrorCode::None);
+        assert_eq!(
+            topic.produce(batch_with_count(Codec::None, 4, 3), 11).0,
+            ErrorCode::InvalidRecord
+        );
     });
 }
 
@@ -245,7 +261,7 @@ fn soak_apache_kafka_rejects_the_same_batches() {
     options.small = true;
     options.launcher = ["setpriv", "--pdeathsig", "KILL"].map(str::to_owned).into();
     (options.brokers, options.coordinators) = (1, 1);
-    let mut kafka = runtime.block_on(KafkaCluster::make(directory.path(), options)).unwrap();
+    let mut kafka = runtime.block_on(KafkaCluster::create(directory.path(), options)).unwrap();
     kafka.start_all().unwrap();
     runtime.block_on(kafka.wait_until_serving()).unwrap();
     check_responses(&kafka.bootstrap());

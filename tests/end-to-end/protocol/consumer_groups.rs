@@ -14,7 +14,7 @@ use kafka::messages::{
 use serde_json::Value;
 use tests::{Browser, Cluster, JavaClient, eventually, with_any_cluster, with_cluster};
 
-use crate::support::wire::ask;
+use crate::support::wire::call;
 use crate::tools::console::{console, contains, wait_for_row};
 
 const SETTINGS: [&str; 4] = [
@@ -40,7 +40,7 @@ impl Workload<'_> {
 
     /// Waits until the Java and librdkafka consumers own `each` partitions apiece, and have
     /// committed a new record's offset in all of them.
-    fn round(&mut self, group_type: &str, [java, librdkafka]: [&str; 2], each: usize) -> Value {
+    fn run_round(&mut self, group_type: &str, [java, librdkafka]: [&str; 2], each: usize) -> Value {
         let clients = [format!("java-{java}"), format!("librdkafka-{librdkafka}")];
         let group = self.wait_for(
             &format!("a {group_type} group of {clients:?} with {each} partitions each"),
@@ -82,27 +82,27 @@ fn soak_a_running_group_migrates_to_the_consumer_protocol_and_back() {
 
         java.write(b"classic orders\n");
         librdkafka.write(b"classic orders\n");
-        workload.round("classic", ["classic", "classic"], 2);
+        workload.run_round("classic", ["classic", "classic"], 2);
         java.write(b"consumer orders.*\n");
-        workload.round("consumer", ["consumer", "classic"], 2);
+        workload.run_round("consumer", ["consumer", "classic"], 2);
         librdkafka.write(b"consumer orders.*\n");
-        let before = workload.round("consumer", ["consumer", "consumer"], 2);
+        let before = workload.run_round("consumer", ["consumer", "consumer"], 2);
 
         let coordinator = cluster.kill(&format!("broker {}", before["coordinator"]));
         cluster.json(&format!("start broker {coordinator}"));
         cluster.wait_until_in_sync();
-        let after = workload.round("consumer", ["consumer", "consumer"], 2);
+        let after = workload.run_round("consumer", ["consumer", "consumer"], 2);
         assert_eq!(
             after["members"], before["members"],
             "a failover changes no epoch and no assignment"
         );
 
         cluster.create_topic("orders-eu", 2, &[]);
-        workload.round("consumer", ["consumer", "consumer"], 3);
+        workload.run_round("consumer", ["consumer", "consumer"], 3);
         java.write(b"classic orders\n");
-        workload.round("consumer", ["classic", "consumer"], 3);
+        workload.run_round("consumer", ["classic", "consumer"], 3);
         librdkafka.write(b"classic orders\n");
-        workload.round("classic", ["classic", "classic"], 2);
+        workload.run_round("classic", ["classic", "classic"], 2);
 
         for (command, expected) in [
             ("consumer [\n", "InvalidRegularExpression"),
@@ -135,8 +135,11 @@ fn administrators_page_through_topics_and_control_the_protocol() {
         let connect = |id: usize| {
             TcpStream::connect(cluster.bootstrap.split(',').nth(id - 1).unwrap()).unwrap()
         };
-        assert_eq!(pages(&mut connect(1), &[]), ["a-0 a-1", "a-2 b-0", "c-0"]);
-        assert_eq!(pages(&mut connect(1), &["c", "unknown", "a"]), ["a-0 a-1", "a-2 c-0", ""]);
+        assert_eq!(describe_partition_pages(&mut connect(1), &[]), ["a-0 a-1", "a-2 b-0", "c-0"]);
+        assert_eq!(
+            describe_partition_pages(&mut connect(1), &["c", "unknown", "a"]),
+            ["a-0 a-1", "a-2 c-0", ""]
+        );
 
         cluster.json("groups reset-offsets billing --topic a --to earliest --execute");
         let coordinator = cluster.json("groups describe billing")["coordinator"].as_u64().unwrap();
@@ -152,7 +155,7 @@ fn administrators_page_through_topics_and_control_the_protocol() {
             topic_partitions: Some(Vec::new()),
             ..Default::default()
         };
-        assert_eq!(ask(broker, &join, 1).heartbeat_interval_ms, 7_000);
+        assert_eq!(call(broker, &join, 1).heartbeat_interval_ms, 7_000);
         assert_eq!(cluster.json("groups list")[0]["type"], "consumer");
 
         let markup = "<img/src=x>%";
@@ -164,7 +167,7 @@ fn administrators_page_through_topics_and_control_the_protocol() {
         browser.click("#list tbody a");
         browser.wait_for("the classic group", &contains(&format!("Group {markup}")));
         wait_for_row(&browser, &["a", "2"]);
-        browser.go(&format!("{url}#group/billing"));
+        browser.navigate(&format!("{url}#group/billing"));
         browser.wait_for("the consumer group", &contains("Target partitions"));
         drop(browser);
 
@@ -176,9 +179,9 @@ fn administrators_page_through_topics_and_control_the_protocol() {
         };
         let request =
             UpdateFeaturesRequest { feature_updates: vec![disable], ..Default::default() };
-        assert_eq!(ask(broker, &request, 2).error_code, 0);
+        assert_eq!(call(broker, &request, 2).error_code, 0);
         cluster.wait_for_metadata();
-        let rejected = ask(broker, &join, 1);
+        let rejected = call(broker, &join, 1);
         assert_eq!(rejected.error_code, ErrorCode::UnsupportedVersion.code());
         assert!(rejected.error_message.unwrap().contains("group.version"));
     });
@@ -186,13 +189,13 @@ fn administrators_page_through_topics_and_control_the_protocol() {
 
 /// Pages through DescribeTopicPartitions two partitions at a time, and returns each page's
 /// partitions.
-fn pages(broker: &mut TcpStream, topics: &[&str]) -> Vec<String> {
+fn describe_partition_pages(broker: &mut TcpStream, topics: &[&str]) -> Vec<String> {
     let topics = topics.iter().map(|name| TopicRequest { name: (*name).into() }).collect();
     let mut request =
         DescribeTopicPartitionsRequest { topics, response_partition_limit: 2, cursor: None };
     let mut pages = Vec::new();
     loop {
-        let response = ask(broker, &request, 0);
+        let response = call(broker, &request, 0);
         let partitions = response.topics.iter().flat_map(|topic| {
             topic
                 .partitions
@@ -220,5 +223,5 @@ fn set_heartbeat_interval(broker: &mut TcpStream, ms: &str) -> ErrorCode {
     };
     let request =
         IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-    ask(broker, &request, 1).responses[0].error_code.into()
+    call(broker, &request, 1).responses[0].error_code.into()
 }

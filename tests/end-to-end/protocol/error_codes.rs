@@ -10,17 +10,17 @@ use kafka::messages::metadata::{MetadataRequestTopic, MetadataResponseTopic};
 use kafka::messages::{DeleteTopicsRequest, FetchRequest, MetadataRequest};
 use tests::with_any_cluster;
 
-use crate::support::wire::ask;
+use crate::support::wire::call;
 
 fn describe(broker: &mut TcpStream, topic: &MetadataRequestTopic) -> MetadataResponseTopic {
     let request = MetadataRequest { topics: Some(vec![topic.clone(); 2]), ..Default::default() };
-    let mut topics = ask(broker, &request, 12).topics;
+    let mut topics = call(broker, &request, 12).topics;
     assert_eq!(topics.len(), 1, "a repeated topic is described once");
     topics.remove(0)
 }
 
 #[test]
-fn a_missing_partition_is_told_from_a_remote_one() {
+fn unknown_and_non_local_partitions_get_different_error_codes() {
     with_any_cluster(&["default.replication.factor=1", "min.insync.replicas=1"], |cluster| {
         let addresses: Vec<&str> = cluster.bootstrap.split(',').collect();
         let connect =
@@ -38,7 +38,7 @@ fn a_missing_partition_is_told_from_a_remote_one() {
         let topic = FetchTopic { topic: "orders".into(), topic_id, partitions: partitions.into() };
         let fetch = FetchRequest { topics: vec![topic], ..Default::default() };
         for version in [11, 16] {
-            let partitions = ask(other, &fetch, version).responses.remove(0).partitions;
+            let partitions = call(other, &fetch, version).responses.remove(0).partitions;
             let codes: Vec<ErrorCode> = partitions.iter().map(|it| it.error_code.into()).collect();
             assert_eq!(codes, [ErrorCode::NotLeaderOrFollower, ErrorCode::UnknownTopicOrPartition]);
         }
@@ -48,7 +48,7 @@ fn a_missing_partition_is_told_from_a_remote_one() {
 
         let topic_names = vec!["orders".into()];
         let delete = DeleteTopicsRequest { topic_names, timeout_ms: 30_000, ..Default::default() };
-        assert_eq!(ask(other, &delete, 4).responses[0].error_code, 0);
+        assert_eq!(call(other, &delete, 4).responses[0].error_code, 0);
         cluster.wait_for_metadata();
         let codes = [(); 2].map(|()| ErrorCode::from(describe(other, &by_name).error_code));
         assert_eq!(codes, [ErrorCode::UnknownTopicOrPartition, ErrorCode::None]);

@@ -8,7 +8,7 @@ use kafka::ErrorCode;
 use kafka::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
 use tests::{eventually, with_cluster};
 
-use crate::support::wire::{answer, frame};
+use crate::support::wire::{frame, read_response};
 
 const VERSION: i16 = 12;
 const SETTINGS: [&str; 2] = [
@@ -35,7 +35,7 @@ fn send(broker: &mut TcpStream, rack: &str, fetch_offset: i64) {
 }
 
 fn receive(broker: &mut TcpStream) -> PartitionData {
-    answer::<FetchRequest>(broker, VERSION).responses.remove(0).partitions.remove(0)
+    read_response::<FetchRequest>(broker, VERSION).responses.remove(0).partitions.remove(0)
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn a_consumer_is_redirected_to_its_rack_and_reads_committed_records_there() {
             receive(broker)
         };
         cluster.janus("produce orders --transactional writer").input("first\n").success();
-        let path = cluster.data().join(format!("broker-{follower}/server.properties"));
+        let path = cluster.data_dir().join(format!("broker-{follower}/server.properties"));
         std::fs::write(&path, std::fs::read_to_string(&path).unwrap() + "\nbroker.rack=east\n")
             .unwrap();
         cluster.json(&format!("restart broker {follower}"));

@@ -22,10 +22,10 @@ use kafka::messages::{
 };
 use kafka::{Chunks, ErrorCode, Str};
 use records::{BatchBuilder, Codec};
-use tests::{Cluster, eventually, report, sized, with_any_cluster, with_cluster};
+use tests::{Cluster, eventually, quick_or_soak, report, with_any_cluster, with_cluster};
 
-use crate::support::load::{assert_nothing_broken, under_load, wait_until_it_flows};
-use crate::support::wire::{self, ask};
+use crate::support::load::{assert_no_violations, under_load, wait_for_acknowledgements};
+use crate::support::wire::{self, call};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// A Produce version that identifies topics by name.
@@ -78,22 +78,21 @@ pub(crate) fn pids(cluster: &Cluster) -> Vec<u64> {
 }
 
 /// Resident memory of a process, now (`VmRSS`) or at its peak (`VmHWM`).
-pub(crate) fn resident(pid: u64, line: &str) -> u64 {
+pub(crate) fn resident_memory(pid: u64, line: &str) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     let line = status.lines().find_map(|it| it.strip_prefix(line)?.strip_prefix(':')).unwrap();
     line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() << 10
 }
 
-/// Resident memory of every broker.
-fn broker_bytes(cluster: &Cluster) -> Vec<u64> {
-    let resident = |pid| resident(pid, "VmRSS");
+fn broker_resident_bytes(cluster: &Cluster) -> Vec<u64> {
+    let resident = |pid| resident_memory(pid, "VmRSS");
     let status = cluster.status();
     let brokers = status["brokers"].as_array().unwrap();
     brokers.iter().map(|it| resident(it["pid"].as_u64().unwrap())).collect()
 }
 
 fn assert_memory_is_bounded(cluster: &Cluster, after: &str) {
-    let bytes = broker_bytes(cluster);
+    let bytes = broker_resident_bytes(cluster);
     let megabytes: Vec<u64> = bytes.iter().map(|it| it >> 20).collect();
     report(format!("  memory of the brokers after {after}: {megabytes:?} MiB"));
     assert!(bytes.iter().all(|it| *it <= BROKER_BYTES_MAX), "{after}: {megabytes:?} MiB");
@@ -106,7 +105,7 @@ fn connect(port: u16) -> TcpStream {
 }
 
 /// Sends bytes, and returns what is received until the connection closes or fails.
-fn answer_until_closed(port: u16, bytes: &[u8]) -> Vec<u8> {
+fn send_and_read_until_closed(port: u16, bytes: &[u8]) -> Vec<u8> {
     let mut stream = connect(port);
     // Ignore write errors: the server may close the connection before everything is sent.
     stream.write_all(bytes).ok();
@@ -125,7 +124,7 @@ fn framed(body: &[u8]) -> Vec<u8> {
 }
 
 /// Deterministic pseudo-random bytes.
-fn noise(seed: u64, bytes: usize) -> Vec<u8> {
+fn random_bytes(seed: u64, bytes: usize) -> Vec<u8> {
     let mut state = seed | 1;
     let mut next = || {
         state ^= state << 13;
@@ -144,13 +143,13 @@ fn garbage() -> Vec<Vec<u8>> {
     let metadata_of_many_topics = [&header(3, 1)[..], &i32::MAX.to_be_bytes()].concat();
     let produce_of_many_topics =
         [&header(0, 3)[..], &[0xff, 0xff, 0, 1, 0, 0, 0, 9], &i32::MAX.to_be_bytes()].concat();
-    let mut garbage: Vec<Vec<u8>> = (1..=8).map(|seed| noise(seed * 7919, 4096)).collect();
+    let mut garbage: Vec<Vec<u8>> = (1..=8).map(|seed| random_bytes(seed * 7919, 4096)).collect();
     garbage.extend([
         i32::MAX.to_be_bytes().to_vec(),
         i32::MIN.to_be_bytes().to_vec(),
         (-1i32).to_be_bytes().to_vec(),
         // Half a frame.
-        [&1000u32.to_be_bytes()[..], &noise(3, 500)].concat(),
+        [&1000u32.to_be_bytes()[..], &random_bytes(3, 500)].concat(),
         framed(&[]),
         framed(&[0]),
         framed(&header(999, 0)),
@@ -159,7 +158,7 @@ fn garbage() -> Vec<Vec<u8>> {
         framed(&metadata_of_many_topics),
         framed(&produce_of_many_topics),
         b"GET / HTTP/1.1\r\nHost: x\r\n\r\n".to_vec(),
-        b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".iter().copied().chain(noise(5, 2000)).collect(),
+        b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".iter().copied().chain(random_bytes(5, 2000)).collect(),
     ]);
     garbage
 }
@@ -181,7 +180,7 @@ fn produce_with(acks: i16, stream: &mut TcpStream, topic: &str, batch: Bytes) ->
         topic_data: vec![topic],
         transactional_id: None,
     };
-    let answer = ask(stream, &request, PRODUCE_VERSION);
+    let answer = call(stream, &request, PRODUCE_VERSION);
     answer.responses[0].partition_responses[0].error_code.into()
 }
 
@@ -193,7 +192,7 @@ fn batch(codec: Codec, key: Option<&[u8]>, value: &[u8]) -> Vec<u8> {
 }
 
 /// A batch with a valid CRC whose header contradicts its records.
-fn lying(edit: impl Fn(&mut [u8])) -> Bytes {
+fn batch_with_false_header(edit: impl Fn(&mut [u8])) -> Bytes {
     let mut bytes = batch(Codec::None, None, b"truth");
     edit(&mut bytes);
     let crc = records::crc32c(&bytes[21..]);
@@ -207,30 +206,31 @@ fn connect_to_leader(cluster: &Cluster, topic: &str) -> TcpStream {
 }
 
 fn connect_to(cluster: &Cluster, broker: i64) -> TcpStream {
-    connect(addresses(cluster)[broker as usize - 1])
+    connect(client_ports(cluster)[broker as usize - 1])
 }
 
 /// The client port of each broker, in broker order.
-fn addresses(cluster: &Cluster) -> Vec<u16> {
+fn client_ports(cluster: &Cluster) -> Vec<u16> {
     let port = |address: &str| address.rsplit(':').next().unwrap().parse().unwrap();
     cluster.bootstrap.split(',').map(port).collect()
 }
 
 /// A well-behaved client that produces one record at a time.
-struct Honest {
+struct WellBehavedClient {
     ends: Arc<AtomicBool>,
     thread: JoinHandle<[Vec<Duration>; 2]>,
 }
 
-impl Honest {
+impl WellBehavedClient {
     fn start(cluster: &Cluster) -> Self {
-        let mut brokers = addresses(cluster).into_iter().cycle();
+        let mut brokers = client_ports(cluster).into_iter().cycle();
         let ends = Arc::new(AtomicBool::new(false));
         let asked = ends.clone();
         let thread = std::thread::spawn(move || {
             // Use two batch sizes: the small request is exempt from the broker's request memory
             // limit, and the large one is subject to it.
-            let batches = [100, 100 << 10].map(|bytes| batch(Codec::None, None, &noise(3, bytes)));
+            let batches =
+                [100, 100 << 10].map(|bytes| batch(Codec::None, None, &random_bytes(3, bytes)));
             let mut waited = [Vec::new(), Vec::new()];
             let mut stream = brokers.next().map(connect).expect("there are brokers");
             while !asked.load(Ordering::Relaxed) {
@@ -269,34 +269,37 @@ impl Honest {
     }
 }
 
-fn garbage_is_not_answered(cluster: &Cluster) {
+fn garbage_gets_no_response(cluster: &Cluster) {
     for (name, port) in ports(cluster) {
         for bytes in garbage() {
-            let answer = answer_until_closed(port, &bytes);
+            let answer = send_and_read_until_closed(port, &bytes);
             assert!(answer.len() < 64 << 10, "{name} answers {} bytes", answer.len());
         }
     }
 }
 
-fn bad_batches_are_named(cluster: &Cluster) {
+fn invalid_batches_get_specific_errors(cluster: &Cluster) {
     let mut stream = connect_to_leader(cluster, "plain");
     let mut corrupt = batch(Codec::None, None, b"flip a bit of this");
     *corrupt.last_mut().unwrap() ^= 1;
     assert_eq!(produce(&mut stream, "plain", corrupt.into()), ErrorCode::CorruptMessage);
     // Falsify the record count, the last offset delta, and then the batch length.
     for at in [57..61, 23..27] {
-        let lie = lying(|bytes| bytes[at.clone()].copy_from_slice(&1000i32.to_be_bytes()));
+        let lie = batch_with_false_header(|bytes| {
+            bytes[at.clone()].copy_from_slice(&1000i32.to_be_bytes())
+        });
         let error = produce(&mut stream, "plain", lie);
         assert!(error != ErrorCode::None, "a header that lies at {at:?} was accepted");
     }
-    let short = lying(|bytes| bytes[8..12].copy_from_slice(&i32::MAX.to_be_bytes()));
+    let short =
+        batch_with_false_header(|bytes| bytes[8..12].copy_from_slice(&i32::MAX.to_be_bytes()));
     assert!(produce(&mut stream, "plain", short) != ErrorCode::None);
     // Check that the connection is still usable.
     let good = batch(Codec::None, None, b"good").into();
     assert_eq!(produce(&mut stream, "plain", good), ErrorCode::None);
 }
 
-fn bombs_do_not_go_off(cluster: &Cluster) {
+fn decompression_bombs_do_not_exhaust_memory(cluster: &Cluster) {
     let bomb: Bytes = batch(Codec::Zstd, Some(b"key"), &vec![0; BOMB_BYTES]).into();
     report(format!(
         "  a batch of {} KiB that unpacks to {} MiB",
@@ -312,24 +315,24 @@ fn bombs_do_not_go_off(cluster: &Cluster) {
         ListOffsetsPartition { partition_index: 0, timestamp: 500, ..Default::default() };
     let topic = ListOffsetsTopic { name: Str::from("plain"), partitions: vec![partition] };
     let request = ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
-    let answer = ask(&mut stream, &request, LIST_OFFSETS_VERSION);
+    let answer = call(&mut stream, &request, LIST_OFFSETS_VERSION);
     assert_eq!(answer.topics[0].partitions.len(), 1);
     assert_memory_is_bounded(cluster, "two bombs");
 }
 
-fn replicas_are_not_forged(cluster: &Cluster) {
+fn a_client_cannot_fetch_as_a_replica(cluster: &Cluster) {
     let mut stream = connect_to_leader(cluster, "plain");
     let request = FetchRequest { replica_id: 2, ..Default::default() };
-    let answer = ask(&mut stream, &request, FETCH_VERSION);
+    let answer = call(&mut stream, &request, FETCH_VERSION);
     assert_eq!(ErrorCode::from(answer.error_code), ErrorCode::ClusterAuthorizationFailed);
-    let versions = ask(&mut stream, &ApiVersionsRequest::default(), 0);
+    let versions = call(&mut stream, &ApiVersionsRequest::default(), 0);
     assert_eq!(ErrorCode::from(versions.error_code), ErrorCode::None);
 }
 
 /// Checks that a config that is too large for ZooKeeper is rejected immediately in both modes,
 /// without blocking other metadata changes. The test grows a list config with APPEND, using control
 /// characters, which take six bytes each in JSON.
-fn oversized_configurations_are_refused(cluster: &Cluster) {
+fn oversized_configs_are_rejected(cluster: &Cluster) {
     const SET: i8 = 0;
     const APPEND: i8 = 2;
     let mut stream = connect_to(cluster, 1);
@@ -346,7 +349,7 @@ fn oversized_configurations_are_refused(cluster: &Cluster) {
         };
         let request =
             IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
-        let answer = ask(&mut stream, &request, ALTER_CONFIGS_VERSION);
+        let answer = call(&mut stream, &request, ALTER_CONFIGS_VERSION);
         ErrorCode::from(answer.responses[0].error_code)
     };
     let long = |number: usize| format!("client_id={number}{}", "\u{1}".repeat(30_000));
@@ -360,7 +363,7 @@ fn oversized_configurations_are_refused(cluster: &Cluster) {
 
 /// Connections that repeatedly fetch megabytes and never read the responses.
 fn slow_readers_cost_little(cluster: &Cluster) {
-    let big = batch(Codec::None, None, &noise(11, 512 << 10));
+    let big = batch(Codec::None, None, &random_bytes(11, 512 << 10));
     let mut stream = connect_to_leader(cluster, "plain");
     for _ in 0..16 {
         assert_eq!(produce(&mut stream, "plain", big.clone().into()), ErrorCode::None);
@@ -398,13 +401,13 @@ fn slow_readers_cost_little(cluster: &Cluster) {
 }
 
 /// A connection that announces a request, sends half of it, and then nothing more.
-struct HalfRequest {
+struct HalfSentRequest {
     stream: TcpStream,
     unsent: usize,
     closed: bool,
 }
 
-impl HalfRequest {
+impl HalfSentRequest {
     fn begin(mut stream: TcpStream, bytes: usize) -> Self {
         stream.write_all(&(bytes as u32).to_be_bytes()).unwrap();
         stream.set_nonblocking(true).unwrap();
@@ -430,20 +433,20 @@ impl HalfRequest {
 
 /// Opens many connections to the broker that the well-behaved client uses. Each sends half of a
 /// request with one of these `sizes`.
-fn half_requests(cluster: &Cluster, what: &str, sizes: &[usize]) {
+fn check_half_sent_requests(cluster: &Cluster, what: &str, sizes: &[usize]) {
     let leader = cluster.leader("honest", 0);
     let status = cluster.status();
     let brokers = status["brokers"].as_array().unwrap();
     let pid = brokers.iter().find(|it| it["id"].as_i64() == Some(leader)).unwrap()["pid"].clone();
     let pid = pid.as_u64().unwrap();
-    let mut requests: Vec<HalfRequest> = (0..HALF_REQUESTS)
-        .map(|at| HalfRequest::begin(connect_to(cluster, leader), sizes[at % sizes.len()]))
+    let mut requests: Vec<HalfSentRequest> = (0..HALF_REQUESTS)
+        .map(|at| HalfSentRequest::begin(connect_to(cluster, leader), sizes[at % sizes.len()]))
         .collect();
-    let chunk = noise(13, 256 << 10);
+    let chunk = random_bytes(13, 256 << 10);
     let mut most = 0;
     eventually("those that come slowly make room for others", || {
         requests.iter_mut().for_each(|request| request.send_more(&chunk));
-        most = most.max(resident(pid, "VmRSS"));
+        most = most.max(resident_memory(pid, "VmRSS"));
         let closed = requests.iter().filter(|request| request.closed).count();
         (closed >= HALF_REQUESTS_CLOSED).then_some(())
     });
@@ -469,19 +472,23 @@ fn half_requests(cluster: &Cluster, what: &str, sizes: &[usize]) {
     }
 }
 
-fn large_half_requests_wait(cluster: &Cluster) {
-    half_requests(cluster, "half-sent large requests", &[16 << 20, 32 << 20, 48 << 20, 64 << 20]);
+fn large_half_sent_requests_take_bounded_memory(cluster: &Cluster) {
+    check_half_sent_requests(
+        cluster,
+        "half-sent large requests",
+        &[16 << 20, 32 << 20, 48 << 20, 64 << 20],
+    );
 }
 
-fn ordinary_half_requests_wait(cluster: &Cluster) {
-    half_requests(cluster, "half-sent requests", &[3 << 19]);
+fn ordinary_half_sent_requests_take_bounded_memory(cluster: &Cluster) {
+    check_half_sent_requests(cluster, "half-sent requests", &[3 << 19]);
 }
 
 fn idle_connections_cost_little(cluster: &Cluster) {
     let status = cluster.status();
     let port = status["brokers"][0]["port"].as_u64().unwrap() as u16;
-    let before = broker_bytes(cluster)[0];
-    let idle: Vec<TcpStream> = (0..sized(1_000, 10_000))
+    let before = broker_resident_bytes(cluster)[0];
+    let idle: Vec<TcpStream> = (0..quick_or_soak(1_000, 10_000))
         .map(|_| {
             let mut stream = connect(port);
             // Send half of a length prefix, so that the broker starts reading a request.
@@ -489,9 +496,9 @@ fn idle_connections_cost_little(cluster: &Cluster) {
             stream
         })
         .collect();
-    let versions = ask(&mut connect(port), &ApiVersionsRequest::default(), 0);
+    let versions = call(&mut connect(port), &ApiVersionsRequest::default(), 0);
     assert_eq!(ErrorCode::from(versions.error_code), ErrorCode::None);
-    let after = broker_bytes(cluster)[0];
+    let after = broker_resident_bytes(cluster)[0];
     let each = after.saturating_sub(before) / idle.len() as u64;
     report(format!("  {} idle connections take {each} bytes each", idle.len()));
     assert_memory_is_bounded(cluster, "idle connections");
@@ -506,11 +513,11 @@ fn requests_that_do_not_fit_together_are_served_one_after_another() {
         let sizes = [100, 100 << 10, 900 << 10, 1_900 << 10, 3 << 20, 20 << 20];
         let report_of_load = under_load(cluster, |_| {
             std::thread::scope(|scope| {
-                for bytes in sizes.into_iter().cycle().take(sized(2, 4) * sizes.len()) {
+                for bytes in sizes.into_iter().cycle().take(quick_or_soak(2, 4) * sizes.len()) {
                     let mut stream = connect_to_leader(cluster, "plain");
                     scope.spawn(move || {
-                        let batch: Bytes = batch(Codec::None, None, &noise(5, bytes)).into();
-                        for _ in 0..sized(2, 8) {
+                        let batch: Bytes = batch(Codec::None, None, &random_bytes(5, bytes)).into();
+                        for _ in 0..quick_or_soak(2, 8) {
                             let expected = match bytes {
                                 ..1_000_000 => ErrorCode::None,
                                 _ => ErrorCode::MessageTooLarge,
@@ -522,13 +529,13 @@ fn requests_that_do_not_fit_together_are_served_one_after_another() {
                 }
             });
         });
-        assert_nothing_broken(&report_of_load);
+        assert_no_violations(&report_of_load);
         assert_memory_is_bounded(cluster, "more than there is room for");
     });
 }
 
 #[test]
-fn bad_input_is_refused_and_harms_nobody() {
+fn bad_input_is_rejected_without_affecting_other_clients() {
     with_any_cluster(&[], |cluster| {
         cluster.create_topic("plain", 1, &[]);
         cluster.create_topic("compacted", 1, &["cleanup.policy=compact"]);
@@ -537,26 +544,27 @@ fn bad_input_is_refused_and_harms_nobody() {
         let report_of_load = under_load(cluster, |load| {
             for (name, hostile) in [
                 ("nobody", (|_| {}) as fn(&Cluster)),
-                ("garbage on every port", garbage_is_not_answered),
-                ("bad batches", bad_batches_are_named),
-                ("forged replicas", replicas_are_not_forged),
-                ("bombs", bombs_do_not_go_off),
-                ("oversized configurations", oversized_configurations_are_refused),
+                ("garbage on every port", garbage_gets_no_response),
+                ("bad batches", invalid_batches_get_specific_errors),
+                ("forged replicas", a_client_cannot_fetch_as_a_replica),
+                ("bombs", decompression_bombs_do_not_exhaust_memory),
+                ("oversized configurations", oversized_configs_are_rejected),
                 ("slow readers", slow_readers_cost_little),
-                ("large half requests", large_half_requests_wait),
-                ("half requests", ordinary_half_requests_wait),
+                ("large half requests", large_half_sent_requests_take_bounded_memory),
+                ("half requests", ordinary_half_sent_requests_take_bounded_memory),
                 ("idle connections", idle_connections_cost_little),
             ] {
-                let honest = Honest::start(cluster);
+                let honest = WellBehavedClient::start(cluster);
                 load.mark_fault(name);
                 hostile(cluster);
-                wait_until_it_flows(load);
+                wait_for_acknowledgements(load);
                 honest.stop(name);
             }
         });
-        assert_nothing_broken(&report_of_load);
+        assert_no_violations(&report_of_load);
         assert_eq!(pids(cluster), before, "no server died");
-        let most: Vec<u64> = before.iter().map(|pid| resident(*pid, "VmHWM") >> 20).collect();
+        let most: Vec<u64> =
+            before.iter().map(|pid| resident_memory(*pid, "VmHWM") >> 20).collect();
         report(format!("  memory of brokers and controllers at its most: {most:?} MiB"));
     });
 }

@@ -12,13 +12,13 @@ const LAGGING: i64 = 3;
 
 /// Configures a broker to reach the controllers through proxies.
 async fn connect_through(network: &Network<i64>, cluster: &Cluster) {
-    let path = cluster.data().join(format!("broker-{LAGGING}/server.properties"));
+    let path = cluster.data_dir().join(format!("broker-{LAGGING}/server.properties"));
     let mut text = fs::read_to_string(&path).unwrap();
     let key = "controller.quorum.bootstrap.servers=";
     let controllers = text.lines().find_map(|line| line.strip_prefix(key)).unwrap().to_owned();
     let mut map = Vec::new();
     for (id, address) in (101..).zip(controllers.split(',')) {
-        let port = network.open(&LAGGING, &id, address.parse().unwrap()).await.unwrap();
+        let port = network.start_proxy(&LAGGING, &id, address.parse().unwrap()).await.unwrap();
         text = text.replace(address, &format!("127.0.0.1:{port}"));
         map.push(format!("{id}=127.0.0.1:{port}"));
     }
@@ -34,7 +34,7 @@ fn changes_to_topics_return_once_a_lagging_broker_has_them() {
         runtime.block_on(connect_through(&network, cluster));
         cluster.json(&format!("restart broker {LAGGING}"));
         let delay = LinkFaults { delay: Duration::from_millis(400), ..LinkFaults::default() };
-        (101..=103).for_each(|controller| network.set(&controller, &LAGGING, delay));
+        (101..=103).for_each(|controller| network.set_faults(&controller, &LAGGING, delay));
 
         let brokers: Vec<&str> = cluster.bootstrap.split(',').collect();
         let replicas_after = |command: &str| -> Value {

@@ -13,31 +13,31 @@ use kafka::{Chunks, ErrorCode, Str};
 use records::BatchBuilder;
 use tests::{Cluster, eventually};
 
-use crate::support::wire::ask;
+use crate::support::wire::call;
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 
-pub(crate) fn answers_are_those_of_kafka(cluster: &Cluster) {
+pub(crate) fn responses_match_kafka(cluster: &Cluster) {
     cluster.create_topic("latest", 1, &["cleanup.policy=compact"]);
     let leader = cluster.leader("latest", 0);
     let address = cluster.bootstrap.split(',').nth(leader as usize - 1).unwrap();
     let broker = &mut TcpStream::connect(address).unwrap();
-    a_batch_names_the_records_that_lack_a_key(broker);
+    a_produce_error_lists_the_records_without_a_key(broker);
     configurations_are_described_as_kafka_does(broker);
-    brokers_take_keys_that_they_do_not_know(broker, leader);
+    brokers_accept_unknown_config_keys(broker, leader);
     acls_need_an_authorizer(broker);
-    the_log_says_who_changed_what(cluster);
-    nobody_waits_for_more_than_an_answer_takes(broker);
+    controllers_log_admin_changes(cluster);
+    a_fetch_does_not_wait_for_more_bytes_than_fit_in_the_response(broker);
     only_coordinators_write_to_internal_topics(cluster, broker);
 }
 
 /// A lagging consumer's fetch must not wait when its `min_bytes` exceeds its `partition_max_bytes`.
-fn nobody_waits_for_more_than_an_answer_takes(broker: &mut TcpStream) {
+fn a_fetch_does_not_wait_for_more_bytes_than_fit_in_the_response(broker: &mut TcpStream) {
     for _ in 0..10 {
         let mut batch = BatchBuilder::new(0);
         batch.push_next(1_000, Some(b"key"), Some(&[0; 100]));
-        let answer = ask(broker, &produce_latest(batch), 11);
+        let answer = call(broker, &produce_latest(batch), 11);
         assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
     }
     let partition = FetchPartition { partition_max_bytes: 400, ..Default::default() };
@@ -53,7 +53,7 @@ fn nobody_waits_for_more_than_an_answer_takes(broker: &mut TcpStream) {
         ..Default::default()
     };
     broker.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
-    let answer = ask(broker, &fetch, 11);
+    let answer = call(broker, &fetch, 11);
     let records = answer.responses[0].partitions[0].records.as_ref().unwrap();
     assert!((1..=400).contains(&records.len()), "{} bytes", records.len());
 }
@@ -66,7 +66,7 @@ fn only_coordinators_write_to_internal_topics(cluster: &Cluster, broker: &mut Tc
     batch.push_next(1_000, Some(b"key"), Some(b"value"));
     let mut request = produce_latest(batch);
     request.topic_data[0].name = "__consumer_offsets".into();
-    let answer = ask(broker, &request, 11);
+    let answer = call(broker, &request, 11);
     let code = answer.responses[0].partition_responses[0].error_code;
     assert_eq!(ErrorCode::from(code), ErrorCode::InvalidTopicException);
 }
@@ -81,12 +81,12 @@ fn produce_latest(batch: BatchBuilder) -> ProduceRequest {
     ProduceRequest { acks: -1, timeout_ms: 10_000, topic_data: vec![topic], ..Default::default() }
 }
 
-fn a_batch_names_the_records_that_lack_a_key(broker: &mut TcpStream) {
+fn a_produce_error_lists_the_records_without_a_key(broker: &mut TcpStream) {
     let mut batch = BatchBuilder::new(0);
     for key in [Some(&b"a"[..]), None, Some(b"c")] {
         batch.push_next(1_000, key, Some(b"value"));
     }
-    let answer = ask(broker, &produce_latest(batch), 11);
+    let answer = call(broker, &produce_latest(batch), 11);
     let answer = &answer.responses[0].partition_responses[0];
     assert_eq!(ErrorCode::from(answer.error_code), ErrorCode::InvalidRecord);
     let named: Vec<i32> = answer.record_errors.iter().map(|it| it.batch_index).collect();
@@ -104,7 +104,7 @@ fn describe(broker: &mut TcpStream, kind: i8, name: &str) -> Vec<DescribeConfigs
         include_synonyms: true,
         ..Default::default()
     };
-    let mut answer = ask(broker, &request, 4);
+    let mut answer = call(broker, &request, 4);
     let described = answer.results.remove(0);
     assert_eq!((described.error_code, described.error_message), (0, Some(Str::new())));
     described.configs
@@ -117,7 +117,7 @@ fn configurations_are_described_as_kafka_does(broker: &mut TcpStream) {
     assert_eq!(retention.synonyms, [], "log.retention.hours is none of a default");
 }
 
-fn brokers_take_keys_that_they_do_not_know(broker: &mut TcpStream, id: i64) {
+fn brokers_accept_unknown_config_keys(broker: &mut TcpStream, id: i64) {
     let name = id.to_string();
     let change = AlterableConfig {
         name: "their.plugin.password".into(),
@@ -131,7 +131,7 @@ fn brokers_take_keys_that_they_do_not_know(broker: &mut TcpStream, id: i64) {
     };
     let request =
         IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
-    let answer = ask(broker, &request, 1);
+    let answer = call(broker, &request, 1);
     assert_eq!((answer.responses[0].error_code, &answer.responses[0].error_message), (0, &None));
     let configs = describe(broker, BROKER, &name);
     let plugin = configs.iter().find(|it| it.name == "their.plugin.password").unwrap();
@@ -147,16 +147,16 @@ fn acls_need_an_authorizer(broker: &mut TcpStream) {
         permission_type: 1,
         ..Default::default()
     };
-    assert_eq!(ask(broker, &any, 3).error_code, disabled);
+    assert_eq!(call(broker, &any, 3).error_code, disabled);
     let creations = vec![create_acls::AclCreation::default()];
-    let created = ask(broker, &CreateAclsRequest { creations }, 3);
+    let created = call(broker, &CreateAclsRequest { creations }, 3);
     assert_eq!(created.results[0].error_code, disabled);
     let filters = vec![DeleteAclsFilter::default()];
-    let deleted = ask(broker, &DeleteAclsRequest { filters }, 3);
+    let deleted = call(broker, &DeleteAclsRequest { filters }, 3);
     assert_eq!(deleted.filter_results[0].error_code, disabled);
 }
 
-fn the_log_says_who_changed_what(cluster: &Cluster) {
+fn controllers_log_admin_changes(cluster: &Cluster) {
     for said in [
         "created topic latest, partitions: 1",
         "changed the configuration of broker",

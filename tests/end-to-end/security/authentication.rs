@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tests::{Mode, python, report, sized};
+use tests::{Mode, python, quick_or_soak, report};
 
 /// Runs a Python security scenario in one metadata mode, or in both if `modes` is 2.
 fn run(scenario: &str, modes: usize) {
@@ -12,7 +12,7 @@ fn run(scenario: &str, modes: usize) {
     for mode in Mode::ALL.into_iter().filter(wanted).take(modes) {
         let program = python("scenarios/security/scenario.py", &format!("{scenario} {mode}"));
         program
-            .limit(Duration::from_secs(sized(900, 3000) as u64))
+            .timeout(Duration::from_secs(quick_or_soak(900, 3000) as u64))
             .success()
             .lines()
             .for_each(report);
@@ -26,22 +26,22 @@ fn brokers_librdkafka_kcat_and_kafka_python_log_in_with_each_mechanism() {
 
 #[test]
 fn java_clients_log_in_with_each_mechanism_and_reauthenticate() {
-    run("java", sized(1, 2));
+    run("java", quick_or_soak(1, 2));
 }
 
 #[test]
 fn wrong_expired_and_replayed_credentials_are_rejected() {
-    run("credentials", sized(1, 2));
+    run("credentials", quick_or_soak(1, 2));
 }
 
 #[test]
 fn certificates_listeners_and_connection_limits_change_without_a_restart() {
-    run("dynamic", sized(1, 2));
+    run("dynamic", quick_or_soak(1, 2));
 }
 
 #[test]
 fn a_request_behind_a_long_poll_is_denied_after_a_revocation() {
-    run("revocation", sized(1, 2));
+    run("revocation", quick_or_soak(1, 2));
 }
 
 #[test]

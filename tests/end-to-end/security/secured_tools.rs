@@ -17,29 +17,29 @@ use tests::{
 use crate::tools::console::{TEXT, console, contains, fill, open_tab, start_console, wait_for_row};
 
 /// Builds a `janus` command that gets only the cluster's bootstrap address, not its data directory.
-fn remote(cluster: &Cluster, words: &str) -> Program {
+fn remote_janus(cluster: &Cluster, words: &str) -> Program {
     janus(&format!("--bootstrap {} {words}", cluster.bootstrap))
 }
 
 fn read(cluster: &Cluster, name: &str) -> String {
-    fs::read_to_string(cluster.data().join(name)).unwrap().trim().to_owned()
+    fs::read_to_string(cluster.data_dir().join(name)).unwrap().trim().to_owned()
 }
 
 /// No password or secret is in a log, or in a file that other users can read.
 fn assert_secrets_are_private(cluster: &Cluster) {
     for name in ["security/admin.password", "security/zookeeper.password", "secret"] {
         let found = Program::new("find")
-            .argument(cluster.data())
-            .words("-type f ( -perm /044 -o -name server.log ) -exec grep -lF")
+            .argument(cluster.data_dir())
+            .split_args("-type f ( -perm /044 -o -name server.log ) -exec grep -lF")
             .argument(read(cluster, name))
-            .words("{} +")
+            .split_args("{} +")
             .run();
         assert_eq!(found.stdout, "", "{name}");
     }
     let credentials = Program::new("find")
-        .argument(cluster.data())
-        .words("-mindepth 1 -type d ! -perm /011 -prune -o")
-        .words("-type f -perm /044 -exec grep -lF stored_key= {} +")
+        .argument(cluster.data_dir())
+        .split_args("-mindepth 1 -type d ! -perm /011 -prune -o")
+        .split_args("-type f -perm /044 -exec grep -lF stored_key= {} +")
         .run();
     assert_eq!(credentials.stdout, "", "readable SCRAM credentials");
 }
@@ -78,11 +78,11 @@ fn assert_ensemble_needs_a_login(cluster: &Cluster) {
 /// Checks that `janus console --open` keeps the access token off the browser's command line, and
 /// that idle connections do not block the page.
 fn check_opened_console(cluster: &Cluster) {
-    let opener = cluster.folder().join("xdg-open");
+    let opener = cluster.scratch_dir().join("xdg-open");
     fs::write(&opener, "#!/bin/sh\necho \"$@\" >\"$0.arguments\"\n").unwrap();
     fs::set_permissions(&opener, fs::Permissions::from_mode(0o700)).unwrap();
-    let path = format!("{}:/usr/bin:/bin", cluster.folder().display());
-    let mut console = cluster.janus("console --port 0 --open").variable("PATH", &path).start();
+    let path = format!("{}:/usr/bin:/bin", cluster.scratch_dir().display());
+    let mut console = cluster.janus("console --port 0 --open").env("PATH", &path).start();
     let url = console.wait_for("the URL", |line| line.contains("?token="));
     let page = eventually("the browser starts", || {
         let arguments = fs::read_to_string(opener.with_extension("arguments")).ok()?;
@@ -114,7 +114,7 @@ fn a_secured_cluster_keeps_its_administrator_through_a_switch_and_a_restart() {
         cluster.janus("up --detach --set").argument(setting).success();
         assert!(read(cluster, "broker-1/server.properties").contains(setting));
         cluster.janus("brokers add").success();
-        let settings = cluster.data().join("librdkafka.properties");
+        let settings = cluster.data_dir().join("librdkafka.properties");
         cluster.kcat("-P -t orders -F").argument(settings).input("two\n").success();
         let records = cluster.janus("consume orders --from-beginning --max 2").success();
         assert_eq!(records, "one\ntwo\n");
@@ -131,24 +131,25 @@ fn a_secured_cluster_keeps_its_administrator_through_a_switch_and_a_restart() {
 fn remote_tools_need_credentials_and_explain_failures() {
     with_cluster_in(Mode::Raft, &["--secure"], |cluster| {
         cluster.janus("topics create orders").success();
-        let admin = cluster.data().join("client.properties");
+        let admin = cluster.data_dir().join("client.properties");
         let listed = cluster.kafka_tool("kafka-topics", "--list --command-config").argument(&admin);
         assert!(listed.success().contains("orders"));
 
         check_opened_console(cluster);
-        let error = remote(cluster, "topics list").run().failure(1);
+        let error = remote_janus(cluster, "topics list").run().failure(1);
         assert!(error.contains("--command-config"), "{error}");
-        let wrong = cluster.folder().join("wrong.properties");
+        let wrong = cluster.scratch_dir().join("wrong.properties");
         let password = read(cluster, "security/admin.password");
         fs::write(&wrong, read(cluster, "client.properties").replace(&password, "wrong")).unwrap();
         let error =
-            remote(cluster, "topics list --command-config").argument(wrong).run().failure(1);
+            remote_janus(cluster, "topics list --command-config").argument(wrong).run().failure(1);
         assert!(error.contains("cannot authenticate"), "{error}");
 
-        let home = cluster.folder().to_str().unwrap();
-        let with_contexts = |program: Program| program.variable("XDG_CONFIG_HOME", home);
-        let add = remote(cluster, "context add shop --command-config").argument(&admin);
-        with_contexts(add.words("--secret-file").argument(cluster.data().join("secret"))).success();
+        let home = cluster.scratch_dir().to_str().unwrap();
+        let with_contexts = |program: Program| program.env("XDG_CONFIG_HOME", home);
+        let add = remote_janus(cluster, "context add shop --command-config").argument(&admin);
+        with_contexts(add.split_args("--secret-file").argument(cluster.data_dir().join("secret")))
+            .success();
         let status = with_contexts(janus("--context shop status -o json")).run();
         assert_eq!(serde_json::from_str::<Value>(&status.stdout).unwrap()["mode"], "raft");
 
@@ -184,7 +185,7 @@ fn check_console(cluster: &Cluster, as_alice: Program) {
     }
 
     let (_alice, url) = start_console(as_alice);
-    browser.go(&url);
+    browser.navigate(&url);
     for (page, explanation) in [
         ("users", "Cannot list users: the console's principal needs Describe"),
         ("acls", "Cannot list ACLs: the console's principal needs Describe"),
@@ -211,10 +212,11 @@ fn tools_work_with_few_permissions_and_catch_common_mistakes() {
         cluster.janus("users set alice").input(read(cluster, "security/admin.password")).success();
         cluster.janus("acls add --user alice --operation read --topic orders").success();
         cluster.janus("produce orders").input("one\n").success();
-        let file = cluster.folder().join("alice.properties");
+        let file = cluster.scratch_dir().join("alice.properties");
         fs::write(&file, read(cluster, "client.properties").replace("\"admin\"", "\"alice\""))
             .unwrap();
-        let alice = |words| remote(cluster, words).words("--command-config").argument(&file);
+        let alice =
+            |words| remote_janus(cluster, words).split_args("--command-config").argument(&file);
         assert_eq!(alice("consume orders --from-beginning --until-end").success(), "one\n");
         assert!(alice("consume orders --group g").run().failure(1).contains("not authorized"));
         let status = alice("status --response-timeout-ms 30000").run();
@@ -250,7 +252,7 @@ fn tools_work_with_few_permissions_and_catch_common_mistakes() {
 #[test]
 fn renewal_covers_the_existing_hosts_and_never_creates_a_ca() {
     let directory = tempfile::tempdir().unwrap();
-    let init = |words| janus("security init --out").argument(directory.path()).words(words);
+    let init = |words| janus("security init --out").argument(directory.path()).split_args(words);
     assert!(init("--renew").run().failure(2).contains("no ca.pem"));
     init("--hosts a,b").success();
     let certificate = || fs::read(directory.path().join("hosts/b/server.pem")).unwrap();
@@ -270,7 +272,7 @@ fn soak_starting_with_an_outdated_password_names_the_file_to_update() {
         assert!(error.contains("client.properties"), "{error}");
         let old = read(cluster, "security/admin.password");
         let updated = read(cluster, "client.properties").replace(&old, "changed");
-        fs::write(cluster.data().join("client.properties"), updated).unwrap();
+        fs::write(cluster.data_dir().join("client.properties"), updated).unwrap();
         cluster.janus("up --detach").success();
     });
 }
@@ -284,7 +286,7 @@ fn clients_in_one_process_have_their_own_credentials() {
             runtime.block_on(Client::connect(&bootstrap))
         };
         let (right, wrong) =
-            (cluster.data().join("client.properties"), cluster.data().join("wrong"));
+            (cluster.data_dir().join("client.properties"), cluster.data_dir().join("wrong"));
         let password = read(cluster, "security/admin.password");
         fs::write(&wrong, read(cluster, "client.properties").replace(&password, "wrong")).unwrap();
 
@@ -304,7 +306,7 @@ fn soak_the_lab_and_the_demo_run_on_secured_clusters() {
     let lab =
         janus("lab run leader-kill --secure --mode both --beside kafka-4.3 --repeats 1 --out");
     for program in [lab.argument(directory.path().join("run")), janus("demo --secure")] {
-        let report = program.words("-o json").limit(Duration::from_secs(400)).success();
+        let report = program.split_args("-o json").timeout(Duration::from_secs(400)).success();
         assert_eq!(serde_json::from_str::<Value>(&report).unwrap()["verdict"], "pass");
     }
 }

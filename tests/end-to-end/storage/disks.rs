@@ -20,8 +20,8 @@ use kafka::messages::FetchRequest;
 use kafka::messages::fetch::{FetchPartition, FetchTopic};
 use tests::{Cluster, Mode, Program, eventually, with_any_cluster, with_cluster, with_cluster_in};
 
-use crate::failover::zombies::{answer_of, one_record};
-use crate::support::load::{assert_nothing_broken, under_load, wait_until_it_flows};
+use crate::failover::zombies::{read_produce_error, single_record_request};
+use crate::support::load::{assert_no_violations, under_load, wait_for_acknowledgements};
 use crate::support::wire;
 
 /// The size of a test disk: large enough for a test's records, and small enough to fill quickly.
@@ -37,9 +37,9 @@ pub(crate) struct Mount {
 
 impl Mount {
     /// Mounts an empty tmpfs over `directory`.
-    pub(crate) fn over(directory: &Path, options: &str) -> Self {
+    pub(crate) fn tmpfs_over(directory: &Path, options: &str) -> Self {
         let mounted = Program::new("mount")
-            .words(&format!("-t tmpfs -o {options} janus-test"))
+            .split_args(&format!("-t tmpfs -o {options} janus-test"))
             .argument(directory)
             .run();
         assert!(mounted.status.success(), "a disk of its own takes root and mount: {mounted}");
@@ -48,7 +48,11 @@ impl Mount {
 
     /// Bind-mounts `directory` read-only over itself.
     pub(crate) fn read_only(directory: &Path) -> Self {
-        Program::new("mount").words("-o bind,ro").argument(directory).argument(directory).success();
+        Program::new("mount")
+            .split_args("-o bind,ro")
+            .argument(directory)
+            .argument(directory)
+            .success();
         Self { directory: directory.to_owned() }
     }
 
@@ -58,8 +62,12 @@ impl Mount {
         let large = directory.with_file_name("large");
         fs::rename(&directory, &large).unwrap();
         fs::create_dir(&directory).unwrap();
-        let mount = Self::over(&directory, &format!("size={DISK_MEGABYTES}m"));
-        Program::new("cp").words("-a").argument(large.join(".")).argument(&directory).success();
+        let mount = Self::tmpfs_over(&directory, &format!("size={DISK_MEGABYTES}m"));
+        Program::new("cp")
+            .split_args("-a")
+            .argument(large.join("."))
+            .argument(&directory)
+            .success();
         mount
     }
 }
@@ -67,7 +75,7 @@ impl Mount {
 impl Drop for Mount {
     fn drop(&mut self) {
         // Unmount lazily, because a broker may still have open files after a panic.
-        let unmounted = Program::new("umount").words("-l").argument(&self.directory).run();
+        let unmounted = Program::new("umount").split_args("-l").argument(&self.directory).run();
         if !unmounted.status.success() {
             eprintln!("{unmounted}");
         }
@@ -75,7 +83,7 @@ impl Drop for Mount {
 }
 
 /// Writes a file until nothing more fits on its disk.
-pub(crate) fn fill(path: &Path) {
+pub(crate) fn fill_disk(path: &Path) {
     let mut file = File::create(path).unwrap();
     for block in [1 << 20, 4096, 1] {
         let block = vec![0; block];
@@ -119,7 +127,7 @@ pub(crate) fn assert_logs_are_equal(cluster: &Cluster, partitions: &[&str]) {
 }
 
 #[test]
-fn as_root_a_broker_with_a_full_disk_steps_back_and_returns_when_there_is_space() {
+fn as_root_a_broker_with_a_full_disk_is_fenced_until_space_is_freed() {
     with_cluster(&[], |cluster| {
         cluster.expect_error("No space left on device");
         cluster.json("stop broker 3");
@@ -129,12 +137,12 @@ fn as_root_a_broker_with_a_full_disk_steps_back_and_returns_when_there_is_space(
         let filler = cluster.log_dir(3).join("filler");
         let report = under_load(cluster, |load| {
             load.mark_fault("a disk is full");
-            fill(&filler);
+            fill_disk(&filler);
             cluster.wait_for_status("the broker has stepped back", |status| {
                 let broker = &status["brokers"][2];
                 broker["state"] == "fenced" && broker["leaders"] == 0 && status["offline"] == 0
             });
-            wait_until_it_flows(load);
+            wait_for_acknowledgements(load);
 
             load.mark_fault("it dies meanwhile");
             cluster.kill("broker 3");
@@ -143,14 +151,14 @@ fn as_root_a_broker_with_a_full_disk_steps_back_and_returns_when_there_is_space(
                 let log = cluster.janus("logs broker 3").success();
                 log.rsplit_once("starting broker 3")?.1.contains("is fenced until").then_some(())
             });
-            wait_until_it_flows(load);
+            wait_for_acknowledgements(load);
 
             load.mark_fault("there is space");
             fs::remove_file(&filler).unwrap();
             cluster.wait_until_in_sync();
-            wait_until_it_flows(load);
+            wait_for_acknowledgements(load);
         });
-        assert_nothing_broken(&report);
+        assert_no_violations(&report);
         let log = cluster.janus("logs broker 3").success();
         assert!(log.contains("this broker is fenced until"), "{log}");
         assert!(log.contains("disk space is available again"), "{log}");
@@ -173,14 +181,14 @@ pub(crate) fn produce(cluster: &Cluster, lines: &str) {
 }
 
 /// Changes one byte in the middle of a partition's first segment, and returns the segment.
-fn damage(cluster: &Cluster, broker: i64, partition: &str) -> PathBuf {
+fn corrupt_segment(cluster: &Cluster, broker: i64, partition: &str) -> PathBuf {
     let segment = cluster.log_dir(broker).join(partition).join("00000000000000000000.log");
-    damage_at(cluster, broker, partition, fs::metadata(&segment).unwrap().len() / 2);
+    corrupt_byte_at(cluster, broker, partition, fs::metadata(&segment).unwrap().len() / 2);
     segment
 }
 
 /// Changes the byte at `position`, counted from the start of a partition's first segment.
-fn damage_at(cluster: &Cluster, broker: i64, partition: &str, mut position: u64) {
+fn corrupt_byte_at(cluster: &Cluster, broker: i64, partition: &str, mut position: u64) {
     for segment in segments_of(cluster, broker, partition) {
         let file = File::options().read(true).write(true).open(&segment).unwrap();
         match position.checked_sub(file.metadata().unwrap().len()) {
@@ -201,14 +209,14 @@ const SMALL_AND_COLD: [&str; 2] =
     ["log.segment.bytes=1048576", "replica.high.watermark.checkpoint.interval.ms=100"];
 
 #[test]
-fn a_damaged_batch_is_never_served_and_comes_back_from_another_replica() {
+fn a_corrupt_batch_is_never_served_and_is_repaired_from_another_replica() {
     with_cluster(&SMALL_AND_COLD, |cluster| {
         cluster.expect_error("corrupt data in");
         cluster.create_topic("orders", 1, &[]);
         let written = lines("orders", 50_000);
         produce(cluster, &written);
         let leader = cluster.leader("orders", 0);
-        let segment = damage(cluster, leader, "orders-0");
+        let segment = corrupt_segment(cluster, leader, "orders-0");
         // Retry until the broker reads the corrupt file instead of its intact in-memory cache.
         let log = eventually("the batch is repaired", || {
             let read = cluster.kcat("-C -t orders -o beginning -e -q").success();
@@ -248,7 +256,7 @@ fn the_scrubber_alone_repairs_ten_batches_on_each_replica() {
         let batches = records::batches(&intact).map(|it| it.unwrap().0).take(30);
         let mut count = 0;
         for (batch, broker) in batches.zip([1, 2, 3].into_iter().cycle()) {
-            damage_at(cluster, broker, "orders-0", (batch.start + batch.len() / 2) as u64);
+            corrupt_byte_at(cluster, broker, "orders-0", (batch.start + batch.len() / 2) as u64);
             count += 1;
         }
         assert_eq!(count, 30);
@@ -258,14 +266,14 @@ fn the_scrubber_alone_repairs_ten_batches_on_each_replica() {
 }
 
 #[test]
-fn a_damaged_batch_of_an_only_replica_is_an_error_and_all_others_are_served() {
+fn a_corrupt_batch_of_a_sole_replica_is_an_error_and_other_batches_are_served() {
     with_cluster(&SMALL_AND_COLD, |cluster| {
         cluster.expect_error("corrupt data in");
         cluster.expect_error("cannot repair");
         cluster.json("topics create orders --partitions 1 --replication-factor 1");
         let written = lines("orders", 50_000);
         produce(cluster, &written);
-        damage(cluster, cluster.leader("orders", 0), "orders-0");
+        corrupt_segment(cluster, cluster.leader("orders", 0), "orders-0");
         let (read, said) = eventually("the damage is found", || {
             let read = cluster.kcat("-C -t orders -o beginning -e -q").run();
             (!read.status.success()).then_some((read.stdout, read.stderr))
@@ -285,7 +293,7 @@ fn a_damaged_batch_of_an_only_replica_is_an_error_and_all_others_are_served() {
 }
 
 #[test]
-fn as_root_a_broker_that_cannot_write_ends_and_the_rest_goes_on() {
+fn as_root_a_broker_that_cannot_write_exits_and_the_cluster_continues() {
     with_cluster(&["replica.high.watermark.checkpoint.interval.ms=100"], |cluster| {
         cluster.expect_error("Read-only file system");
         let report = under_load(cluster, |load| {
@@ -295,7 +303,7 @@ fn as_root_a_broker_that_cannot_write_ends_and_the_rest_goes_on() {
                 let broker = &status["brokers"][2];
                 broker["state"] == "down" && broker["leaders"] == 0 && status["offline"] == 0
             });
-            wait_until_it_flows(load);
+            wait_for_acknowledgements(load);
             let log = cluster.janus("logs broker 3").success();
             let last = log.lines().last().unwrap_or_default();
             // Check only that the error names a file in the log directory, because it is
@@ -314,16 +322,16 @@ fn as_root_a_broker_that_cannot_write_ends_and_the_rest_goes_on() {
             drop(disk);
             cluster.json("start broker 3");
             cluster.wait_until_in_sync();
-            wait_until_it_flows(load);
+            wait_for_acknowledgements(load);
         });
-        assert_nothing_broken(&report);
+        assert_no_violations(&report);
         cluster.json("down");
         assert_logs_are_equal(cluster, &["orders-0", "orders-1", "orders-2"]);
     });
 }
 
 #[test]
-fn an_unreadable_replica_is_set_aside_and_fetched_anew() {
+fn an_unreadable_replica_is_moved_aside_and_replicated_again() {
     with_cluster(&SMALL_AND_COLD, |cluster| {
         cluster.create_topic("orders", 3, &[]);
         let written = lines("orders", 100_000);
@@ -347,7 +355,7 @@ fn an_unreadable_replica_is_set_aside_and_fetched_anew() {
 }
 
 #[test]
-fn a_directory_that_is_in_use_or_of_another_cluster_is_refused() {
+fn a_log_dir_that_is_in_use_or_from_another_cluster_is_rejected() {
     with_cluster(&[], |cluster| {
         cluster.create_topic("orders", 3, &[]);
         let second = cluster.broker_process(3).run().failure(2);
@@ -380,16 +388,16 @@ pub(crate) fn start_on_faulty_disk(cluster: &Cluster, broker: i64, fault: &str) 
     let trouble = cluster.log_dir(broker).with_file_name("disk");
     cluster
         .janus(&format!("start broker {broker}"))
-        .variable("LD_PRELOAD", library.to_str().unwrap())
-        .variable("DISK_FAULTS_BELOW", cluster.log_dir(broker).to_str().unwrap())
-        .variable("DISK_FAULTS_FILE", trouble.to_str().unwrap())
+        .env("LD_PRELOAD", library.to_str().unwrap())
+        .env("DISK_FAULTS_BELOW", cluster.log_dir(broker).to_str().unwrap())
+        .env("DISK_FAULTS_FILE", trouble.to_str().unwrap())
         .success();
     fs::write(&trouble, fault).unwrap();
     trouble
 }
 
 #[test]
-fn a_slow_disk_holds_up_writers_only() {
+fn a_slow_disk_delays_only_producers() {
     const WRITERS: usize = 4;
     const RECORDS: usize = 6;
     const READS: usize = 20;
@@ -430,10 +438,10 @@ fn a_slow_disk_holds_up_writers_only() {
             for _ in 0..WRITERS {
                 scope.spawn(|| {
                     let mut stream = connect();
-                    let requests = one_record("written", b"slow").repeat(RECORDS);
+                    let requests = single_record_request("written", b"slow").repeat(RECORDS);
                     stream.write_all(&requests).unwrap();
                     for _ in 0..RECORDS {
-                        assert_eq!(answer_of(&mut stream), ErrorCode::None);
+                        assert_eq!(read_produce_error(&mut stream), ErrorCode::None);
                         written.fetch_add(1, Relaxed);
                     }
                 });
@@ -441,7 +449,7 @@ fn a_slow_disk_holds_up_writers_only() {
             eventually("the disk is busy", || (written.load(Relaxed) > 0).then_some(()));
             let mut stream = connect();
             for _ in 0..READS {
-                let answer = wire::ask(&mut stream, &fetch, 11);
+                let answer = wire::call(&mut stream, &fetch, 11);
                 let read = &answer.responses[0].partitions[0];
                 assert!(read.records.as_ref().is_some_and(|it| !it.0.is_empty()), "{read:?}");
             }
@@ -468,17 +476,17 @@ fn a_server_whose_files_are_replaced_while_it_runs_stops() {
             cluster.expect_error("deleted or replaced");
             cluster.create_topic("orders", 1, &[]);
             let restore = |path: PathBuf| {
-                let backup = cluster.folder().join("backup");
+                let backup = cluster.scratch_dir().join("backup");
                 // Ignore the exit status: `cp` fails on temporary files that vanish meanwhile.
-                Program::new("cp").words("-a").argument(&path).argument(&backup).run();
-                let replaced = tempfile::tempdir_in(cluster.folder()).unwrap().keep();
+                Program::new("cp").split_args("-a").argument(&path).argument(&backup).run();
+                let replaced = tempfile::tempdir_in(cluster.scratch_dir()).unwrap().keep();
                 fs::rename(&path, replaced.join("old")).unwrap();
                 fs::rename(&backup, &path).unwrap();
             };
             let targets = [
                 ("broker 1", cluster.log_dir(1)),
                 ("broker 2", cluster.log_dir(2).join("orders-0")),
-                ("controller 101", cluster.data().join("controller-101/data/meta.properties")),
+                ("controller 101", cluster.data_dir().join("controller-101/data/meta.properties")),
             ];
             for (server, path) in targets {
                 cluster.kcat("-P -t orders -X acks=all").input("order\n").success();

@@ -11,7 +11,7 @@ fn run(scenario: &str) {
         |mode: &Mode| std::env::var("JANUS_TEST_MODE").ok().is_none_or(|it| it == mode.to_string());
     for mode in Mode::ALL.into_iter().filter(wanted) {
         let program = python("scenarios/durability/scenario.py", &format!("{scenario} {mode}"));
-        program.limit(Duration::from_secs(900)).success().lines().for_each(report);
+        program.timeout(Duration::from_secs(900)).success().lines().for_each(report);
     }
 }
 

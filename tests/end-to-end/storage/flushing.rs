@@ -8,7 +8,7 @@ use kafka::ErrorCode;
 use serde_json::Value;
 use tests::{Mode, eventually, janus, with_cluster_in};
 
-use crate::failover::zombies::{answer_of, one_record};
+use crate::failover::zombies::{read_produce_error, single_record_request};
 use crate::storage::disks::start_on_faulty_disk;
 
 #[test]
@@ -29,8 +29,8 @@ fn a_slow_sync_delays_only_the_acknowledgements_of_its_partition() {
         let connect = || TcpStream::connect(("127.0.0.1", port)).unwrap();
         let (mut synced, mut other) = (connect(), connect());
         let write = |stream: &mut TcpStream, topic: &str| {
-            stream.write_all(&one_record(topic, b"value")).unwrap();
-            answer_of(stream)
+            stream.write_all(&single_record_request(topic, b"value")).unwrap();
+            read_produce_error(stream)
         };
         eventually("both topics accept writes", || {
             let codes = [write(&mut synced, "synced"), write(&mut other, &neighbour)];
@@ -41,7 +41,7 @@ fn a_slow_sync_delays_only_the_acknowledgements_of_its_partition() {
         let segment = cluster.log_dir(broker).join("synced-0/00000000000000000000.log");
         let size = || segment.metadata().unwrap().len();
         let before = size();
-        synced.write_all(&one_record("synced", b"value")).unwrap();
+        synced.write_all(&single_record_request("synced", b"value")).unwrap();
         eventually("the record is appended", || (size() > before).then_some(()));
         assert_eq!(write(&mut other, &neighbour), ErrorCode::None);
         synced.set_nonblocking(true).unwrap();

@@ -11,8 +11,10 @@ use kafka::messages::{AlterReplicaLogDirsRequest, DeleteRecordsRequest, Describe
 use serde_json::Value;
 use tests::{Cluster, eventually, http, with_any_cluster, with_cluster};
 
-use crate::storage::disks::{Mount, SECOND_DIRECTORY, assert_logs_are_equal, fill, lines, produce};
-use crate::support::load::{assert_nothing_broken, under_load, wait_until_it_flows};
+use crate::storage::disks::{
+    Mount, SECOND_DIRECTORY, assert_logs_are_equal, fill_disk, lines, produce,
+};
+use crate::support::load::{assert_no_violations, under_load, wait_for_acknowledgements};
 use crate::support::wire;
 
 const PARTITIONS: [&str; 6] =
@@ -44,14 +46,15 @@ fn move_to(cluster: &Cluster, directory: &Path, partitions: &[i32]) -> Vec<i16> 
     let topics =
         vec![AlterReplicaLogDirTopic { name: "orders".into(), partitions: partitions.into() }];
     let dirs = vec![AlterReplicaLogDir { path: directory.to_str().unwrap().into(), topics }];
-    let response = wire::ask(&mut connect(cluster, 3), &AlterReplicaLogDirsRequest { dirs }, 2);
+    let response = wire::call(&mut connect(cluster, 3), &AlterReplicaLogDirsRequest { dirs }, 2);
     response.results[0].partitions.iter().map(|it| it.error_code).collect()
 }
 
 /// For each directory of broker 3: its error code, and how many current and future logs of `orders`
 /// it has.
 fn describe(cluster: &Cluster) -> Vec<(i16, usize, usize)> {
-    let response = wire::ask(&mut connect(cluster, 3), &DescribeLogDirsRequest { topics: None }, 4);
+    let response =
+        wire::call(&mut connect(cluster, 3), &DescribeLogDirsRequest { topics: None }, 4);
     Vec::from_iter(response.results.iter().map(|directory| {
         let topics = directory.topics.iter().filter(|it| &*it.name == "orders");
         let (future, current): (Vec<_>, Vec<_>) =
@@ -72,7 +75,7 @@ fn isr_history(cluster: &Cluster, partition: usize) -> (Value, Value, usize) {
     (described["isr"].clone(), described["leader_epoch"].clone(), updates)
 }
 
-fn futures(directory: &Path) -> usize {
+fn count_future_logs(directory: &Path) -> usize {
     let names = fs::read_dir(directory).unwrap().map(|it| it.unwrap().file_name());
     names.filter(|it| it.to_string_lossy().ends_with("-future")).count()
 }
@@ -89,7 +92,7 @@ fn replicas_move_between_directories_while_they_serve() {
             assert_eq!(move_to(cluster, &second, &[6]), errors[1..]);
             assert_eq!(move_to(cluster, &second, &all), [0; 6]);
             wait_for_layout(cluster, [(0, 0, 0), (0, 6, 0)]);
-            wait_until_it_flows(load);
+            wait_for_acknowledgements(load);
 
             cluster.json(&format!("config set broker 3 {rate}=1"));
             cluster.wait_for_metadata();
@@ -97,11 +100,14 @@ fn replicas_move_between_directories_while_they_serve() {
             wait_for_layout(cluster, [(0, 0, 2), (0, 6, 0)]);
             move_to(cluster, &second, &[0]);
             wait_for_layout(cluster, [(0, 0, 1), (0, 6, 0)]);
-            eventually("the copy has begun", || (futures(&first) == 1).then_some(()));
+            eventually("the copy has begun", || (count_future_logs(&first) == 1).then_some(()));
             load.mark_fault("the broker dies during a move");
             cluster.kill("broker 3");
             cluster.json("start broker 3");
-            assert_eq!((describe(cluster), futures(&first)), (vec![(0, 0, 0), (0, 6, 0)], 0));
+            assert_eq!(
+                (describe(cluster), count_future_logs(&first)),
+                (vec![(0, 0, 0), (0, 6, 0)], 0)
+            );
 
             cluster.json(&format!("config unset broker 3 {rate}"));
             cluster.wait_until_in_sync();
@@ -113,7 +119,7 @@ fn replicas_move_between_directories_while_they_serve() {
             cluster.json("start broker 3");
             cluster.wait_until_in_sync();
         });
-        assert_nothing_broken(&report);
+        assert_no_violations(&report);
         let log = cluster.janus("logs broker 3").success();
         assert!(!log.contains("replicating the log again") && !log.contains("stray"), "{log}");
         cluster.json("down");
@@ -128,9 +134,9 @@ fn deleting_a_topic_ends_its_move_and_deletes_the_copy() {
         produce(cluster, &lines("orders", 100));
         let second = add_directory(cluster);
         assert_eq!(move_to(cluster, &second, &[0]), [0]);
-        eventually("the copy has begun", || (futures(&second) == 1).then_some(()));
+        eventually("the copy has begun", || (count_future_logs(&second) == 1).then_some(()));
         cluster.json("topics delete orders --yes");
-        eventually("the copy is deleted", || (futures(&second) == 0).then_some(()));
+        eventually("the copy is deleted", || (count_future_logs(&second) == 0).then_some(()));
     });
 }
 
@@ -156,7 +162,7 @@ fn as_root_a_broker_continues_without_a_failed_directory() {
             });
             wait_for_layout(cluster, [(0, 6, 0), (storage_error, 0, 0)]);
             cluster.wait_for_status("all replicas are in sync", |it| it["under_replicated"] == 0);
-            wait_until_it_flows(load);
+            wait_for_acknowledgements(load);
             assert_eq!(pid(), before);
             assert_eq!(histories(), histories_before, "partitions {spared:?} keep their ISR");
             assert_eq!(move_to(cluster, &second, &[0]), [storage_error]);
@@ -170,14 +176,14 @@ fn as_root_a_broker_continues_without_a_failed_directory() {
             assert_eq!(describe(cluster), [(0, 6, 0), (0, 0, 0)]);
             cluster.wait_until_in_sync();
         });
-        assert_nothing_broken(&report);
+        assert_no_violations(&report);
         cluster.json("down");
         assert_logs_are_equal(cluster, &PARTITIONS);
     });
 }
 
 #[test]
-fn as_root_a_full_directory_costs_only_its_own_replicas() {
+fn as_root_a_full_directory_affects_only_its_own_replicas() {
     // Use a long lag limit, so that no replica leaves the ISR for lagging during the test.
     with_cluster(&["replica.lag.time.max.ms=600000"], |cluster| {
         cluster.expect_error("No space left on device");
@@ -196,7 +202,7 @@ fn as_root_a_full_directory_costs_only_its_own_replicas() {
         write("orders", 0);
         let before = isr_history(cluster, 1);
 
-        fill(&first.join("filler"));
+        fill_disk(&first.join("filler"));
         write("orders", 0);
         eventually("the replica in the full directory leaves the ISR", || {
             (isr_size(0) == 2).then_some(())
@@ -243,7 +249,7 @@ fn as_root_a_cluster_whose_disks_are_all_full_serves_reads_and_deletions() {
         produce(cluster, &written);
         cluster.kcat("-P -t bulk -X acks=all").input(lines("bulk", 300_000)).success();
         cluster.wait_until_in_sync();
-        (1..=3).for_each(|id| fill(&cluster.log_dir(id).join("filler")));
+        (1..=3).for_each(|id| fill_disk(&cluster.log_dir(id).join("filler")));
         let record = "x".repeat(100_000);
         eventually("every broker has noticed", || {
             cluster.kcat("-P -t bulk -X message.timeout.ms=500").input(record.clone()).run();
@@ -273,7 +279,7 @@ fn as_root_a_cluster_whose_disks_are_all_full_serves_reads_and_deletions() {
         let request = DeleteRecordsRequest { topics, timeout_ms: 1000 };
         eventually("the records are deleted", || {
             let leader = Some(cluster.leader("orders", 0)).filter(|it| *it > 0)?;
-            let response = wire::ask(&mut connect(cluster, leader), &request, 2);
+            let response = wire::call(&mut connect(cluster, leader), &request, 2);
             (response.topics[0].partitions[0].low_watermark == 999).then_some(())
         });
         assert_eq!(read().lines().count(), 1);

@@ -11,10 +11,10 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use cluster::BadDisk;
+use cluster::FaultyDisk;
 use kafka::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use records::{AbortFilter, RecordIter, batches};
-use tests::{Background, Cluster, eventually, report, with_cluster};
+use tests::{BackgroundProcess, Cluster, eventually, report, with_cluster};
 
 use crate::storage::disks::start_on_faulty_disk;
 use crate::support::wire;
@@ -47,13 +47,13 @@ type Write = (String, Option<String>);
 type Table = BTreeMap<String, String>;
 
 /// A number below `limit` that depends only on `seed`.
-fn draw(seed: (&str, usize), limit: u64) -> u64 {
+fn seeded_random(seed: (&str, usize), limit: u64) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(seed) % limit
 }
 
 /// The extra record that each transaction writes, so that readers can tell whether it committed.
 /// Keys are reused to keep the log small, but only after the replicas have been checked.
-fn receipt(transaction: usize) -> Write {
+fn receipt_record(transaction: usize) -> Write {
     let key = format!("receipt-{}", transaction % (2 * TRANSACTIONS_PER_LOSS));
     (key, Some(transaction.to_string()))
 }
@@ -62,11 +62,15 @@ fn receipt(transaction: usize) -> Write {
 fn writes(transaction: usize, partition: usize) -> Vec<Write> {
     let value = || transaction.to_string();
     let all = (0..WRITES_PER_TRANSACTION).map(|it| transaction * WRITES_PER_TRANSACTION + it);
-    let own = all.filter(|it| draw(("partition", *it), PARTITIONS as u64) == partition as u64);
+    let own =
+        all.filter(|it| seeded_random(("partition", *it), PARTITIONS as u64) == partition as u64);
     let write = |it| {
-        (format!("key-{}", draw(("key", it), KEYS)), (draw(("delete", it), 3) > 0).then(value))
+        (
+            format!("key-{}", seeded_random(("key", it), KEYS)),
+            (seeded_random(("delete", it), 3) > 0).then(value),
+        )
     };
-    own.map(write).chain([receipt(transaction)]).collect()
+    own.map(write).chain([receipt_record(transaction)]).collect()
 }
 
 fn apply(table: &mut Table, (key, value): Write) {
@@ -78,7 +82,7 @@ fn apply(table: &mut Table, (key, value): Write) {
 
 /// The producer, and the outcome of each transaction.
 struct Workload {
-    producer: Background,
+    producer: BackgroundProcess,
     submitted: usize,
     /// Whether each finished transaction is committed; `None` if the producer could not tell.
     outcomes: Vec<Option<bool>>,
@@ -121,7 +125,7 @@ impl Workload {
         let records = eventually(&format!("{replica} has the last receipt"), || {
             let begin = Instant::now();
             let records = read_committed(cluster, broker, partition)?;
-            let is_complete = *records.last()? == receipt(self.submitted - 1);
+            let is_complete = *records.last()? == receipt_record(self.submitted - 1);
             (is_complete && begin.elapsed() < TOMBSTONE_RETENTION / 2).then_some(records)
         });
         let mut found = Table::new();
@@ -131,7 +135,7 @@ impl Workload {
         for (transaction, outcome) in self.outcomes.iter_mut().enumerate() {
             // If the producer never learned whether this transaction committed, take the outcome
             // from the first replica that is read. All other replicas must agree.
-            if *outcome.get_or_insert_with(|| records.contains(&receipt(transaction))) {
+            if *outcome.get_or_insert_with(|| records.contains(&receipt_record(transaction))) {
                 let writes = writes(transaction, partition);
                 written += writes.len();
                 writes.into_iter().for_each(|write| apply(&mut expected, write));
@@ -162,7 +166,7 @@ fn read_committed(cluster: &Cluster, broker: usize, partition: usize) -> Option<
         }];
         let topics = vec![FetchTopic { topic: TOPIC.into(), partitions, ..Default::default() }];
         let request = FetchRequest { isolation_level: 1, topics, ..Default::default() };
-        let data = wire::ask(&mut stream, &request, 12).responses.remove(0).partitions.remove(0);
+        let data = wire::call(&mut stream, &request, 12).responses.remove(0).partitions.remove(0);
         if data.error_code != 0 {
             return None;
         }
@@ -188,8 +192,8 @@ fn read_committed(cluster: &Cluster, broker: usize, partition: usize) -> Option<
 fn cut_power(cluster: &Cluster, broker: i64) -> u64 {
     cluster.kill(&format!("broker {broker}"));
     let data = cluster.log_dir(broker);
-    let disk = BadDisk { trouble: data.with_file_name("disk"), data };
-    let lost = lab::lose_unsynced(&disk).unwrap();
+    let disk = FaultyDisk { trouble: data.with_file_name("disk"), data };
+    let lost = lab::discard_unsynced_data(&disk).unwrap();
     start_on_faulty_disk(cluster, broker, DISK_FAULT);
     lost.expect("the file system has extended attributes")
 }
@@ -213,11 +217,12 @@ fn soak_power_losses_lose_and_resurrect_nothing_in_a_compacted_topic() {
         for loss in 0..losses {
             let first = workload.submitted;
             for transaction in first..first + TRANSACTIONS_PER_LOSS {
-                workload.submit(draw(("abort", transaction), 4) > 0);
+                workload.submit(seeded_random(("abort", transaction), 4) > 0);
             }
-            let before = 1 + draw(("moment", loss), TRANSACTIONS_PER_LOSS as u64 / 2) as usize;
+            let before =
+                1 + seeded_random(("moment", loss), TRANSACTIONS_PER_LOSS as u64 / 2) as usize;
             workload.wait_for_outcomes(first + before);
-            lost_bytes += cut_power(cluster, 1 + draw(("broker", loss), 3) as i64);
+            lost_bytes += cut_power(cluster, 1 + seeded_random(("broker", loss), 3) as i64);
             workload.finish_round();
             cluster.wait_until_in_sync();
             let replicas = (1..=3).flat_map(|broker| (0..PARTITIONS).map(move |it| (broker, it)));

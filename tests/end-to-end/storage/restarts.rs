@@ -38,7 +38,7 @@ fn restart(cluster: &Cluster, broker: usize) -> Value {
 
 #[test]
 #[ignore = "make soak"]
-fn soak_a_broker_that_was_quiet_reads_next_to_nothing_after_a_kill() {
+fn soak_log_recovery_of_an_idle_broker_reads_little_after_a_kill() {
     const PARTITIONS: usize = 2_000;
     const RUNS: i64 = 3;
     const LINES: i64 = 10_000;
@@ -51,7 +51,7 @@ fn soak_a_broker_that_was_quiet_reads_next_to_nothing_after_a_kill() {
         cluster.json(&format!(
             "topics create orders --partitions {PARTITIONS} --replication-factor 1"
         ));
-        let input = cluster.folder().join("lines");
+        let input = cluster.scratch_dir().join("lines");
         fs::write(&input, format!("{}\n", "x".repeat(LINE_BYTES)).repeat(LINES as usize)).unwrap();
         for _ in 0..RUNS {
             let words = "-P -t orders -X acks=all -X sticky.partitioning.linger.ms=0";
@@ -76,7 +76,7 @@ fn soak_a_broker_that_was_quiet_reads_next_to_nothing_after_a_kill() {
 }
 
 #[test]
-fn an_only_replica_keeps_its_offsets_and_what_can_be_read() {
+fn a_sole_replica_keeps_its_offsets_and_its_readable_records() {
     with_cluster(&RESTING, |cluster| {
         cluster.expect_error("unreadable");
         cluster.expect_error("skipping corrupt records");
@@ -128,14 +128,15 @@ fn an_only_replica_keeps_its_offsets_and_what_can_be_read() {
 /// A broker that is stopped before log recovery has finished must not record a clean shutdown.
 /// Recovery after a power loss may take minutes, so an operator may well stop the broker during it.
 #[test]
-fn a_broker_that_is_stopped_before_it_has_recovered_was_not_stopped_cleanly() {
+fn a_stop_during_log_recovery_is_not_a_clean_shutdown() {
     with_cluster(&[], |cluster| {
         let mark = cluster.log_dir(3).join(".kafka_cleanshutdown");
         let start_and_stop = || {
             // Start the broker while no controller is available, so that it cannot begin log
             // recovery.
             let broker = cluster.broker_process(3);
-            let mut broker = broker.words("--override controlled.shutdown.enable=false").start();
+            let mut broker =
+                broker.split_args("--override controlled.shutdown.enable=false").start();
             broker.wait_for("port", |line| line.contains("listening on"));
             broker.terminate();
             let (status, said) = broker.finish();
@@ -155,7 +156,7 @@ fn a_broker_that_is_stopped_before_it_has_recovered_was_not_stopped_cleanly() {
 }
 
 #[test]
-fn what_was_left_of_a_deleted_topic_goes_with_the_next_start() {
+fn leftover_files_of_a_deleted_topic_are_removed_at_the_next_start() {
     with_cluster(&[], |cluster| {
         cluster.json("stop broker 3");
         let left = |name: &str| {

@@ -127,7 +127,7 @@ fn topic_of(path: &Path) -> String {
 }
 
 /// The segments of the first partition of a topic on one broker.
-fn segments(cluster: &Cluster, broker: i64, topic: &str) -> usize {
+fn segment_count(cluster: &Cluster, broker: i64, topic: &str) -> usize {
     let files = files_below(&cluster.log_dir(broker).join(format!("{topic}-0")));
     files.iter().filter(|path| path.extension().is_some_and(|it| it == "log")).count()
 }
@@ -138,7 +138,7 @@ fn first_offset(cluster: &Cluster, topic: &str) -> i64 {
 }
 
 #[test]
-fn old_segments_go_when_a_topic_is_too_large_or_too_old() {
+fn retention_deletes_old_segments_by_size_and_by_time() {
     with_cluster(&EAGER, |cluster| {
         let lines = format!("{}\n", "x".repeat(999)).repeat(8 * 1024);
         for (topic, limit) in [("large", "retention.bytes=2097152"), ("old", "retention.ms=500")] {
@@ -149,7 +149,7 @@ fn old_segments_go_when_a_topic_is_too_large_or_too_old() {
             });
             for broker in 1..=3 {
                 eventually("old segments are gone", || {
-                    (segments(cluster, broker, topic) <= 4).then_some(())
+                    (segment_count(cluster, broker, topic) <= 4).then_some(())
                 });
             }
         }

@@ -38,10 +38,10 @@ fn directories(cluster: &Cluster, broker: i64, prefix: &str) -> Vec<String> {
 }
 
 fn copy(from: &Path, to: &Path) {
-    Program::new("cp").words("-a").argument(from).argument(to).success();
+    Program::new("cp").split_args("-a").argument(from).argument(to).success();
 }
 
-fn listed(cluster: &Cluster, topic: &str, part: &str) -> Vec<Value> {
+fn list_strays(cluster: &Cluster, topic: &str, part: &str) -> Vec<Value> {
     cluster.json(&format!("strays list {topic}"))[part].as_array().unwrap().clone()
 }
 
@@ -139,7 +139,7 @@ fn strays_of_an_earlier_version_return_or_can_be_restored() {
         cluster.wait_until_in_sync();
         produce(cluster, "forgotten", 100..105);
         assert_serves(cluster, "forgotten", 0..105);
-        assert!(listed(cluster, "", "strays").is_empty());
+        assert!(list_strays(cluster, "", "strays").is_empty());
     });
 }
 
@@ -152,7 +152,7 @@ fn followers_halt_when_their_leader_lacks_committed_records() {
         for topic in topics {
             cluster.create_topic(topic, 1, &[]);
             produce(cluster, topic, 0..10);
-            copy(&log(topic), &cluster.folder().join(topic));
+            copy(&log(topic), &cluster.scratch_dir().join(topic));
             produce(cluster, topic, 10..110);
         }
         // Make broker 1 the last ISR member. It is then restarted with older logs.
@@ -168,7 +168,7 @@ fn followers_halt_when_their_leader_lacks_committed_records() {
         cluster.kill("broker 1");
         for topic in topics {
             fs::remove_dir_all(log(topic)).unwrap();
-            copy(&cluster.folder().join(topic), &log(topic));
+            copy(&cluster.scratch_dir().join(topic), &log(topic));
         }
         cluster.json("start all");
         let status = cluster.wait_for_status("both followers have halted", |status| {
@@ -194,7 +194,7 @@ fn followers_halt_when_their_leader_lacks_committed_records() {
         cluster.json(&format!("strays restore {stray} --replace --yes"));
         cluster.wait_until_in_sync();
         assert_serves(cluster, "dropped", 0..110);
-        let displaced = listed(cluster, "", "strays");
+        let displaced = list_strays(cluster, "", "strays");
         assert_eq!(
             displaced.iter().map(|it| it["end_offset"].clone()).collect::<Vec<_>>(),
             [15; 3]
@@ -237,7 +237,7 @@ fn soak_a_directory_that_is_left_out_of_log_dirs_and_put_back_loses_nothing() {
         cluster.create_topic("orders", 1, &[]);
         produce(cluster, "orders", 0..100);
         let id = cluster.status()["cluster_id"].as_str().unwrap().to_owned();
-        let (first, second) = (cluster.log_dir(1), cluster.folder().join("second"));
+        let (first, second) = (cluster.log_dir(1), cluster.scratch_dir().join("second"));
         let properties = first.with_file_name("server.properties");
         let original = fs::read_to_string(&properties).unwrap();
         let restart_with = |log_dirs: &str| {

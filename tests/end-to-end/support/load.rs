@@ -4,7 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Instant;
 
 use client::Bootstrap;
-use history::Judgement;
+use history::VerdictKind;
 use lab::load::{Load, LoadOptions, LoadReport};
 use tests::{Cluster, eventually, report};
 use tokio::runtime::Runtime;
@@ -16,11 +16,11 @@ const WINDOW: usize = 500;
 
 /// Runs a load on the topic `orders` during `test`, and verifies its writes and reads.
 pub(crate) fn under_load(cluster: &Cluster, test: impl FnOnce(&Load)) -> LoadReport {
-    under(|options| options, cluster, test)
+    under_custom_load(|options| options, cluster, test)
 }
 
 /// Like [`under_load`], with modified load options.
-pub(crate) fn under(
+pub(crate) fn under_custom_load(
     kind: impl FnOnce(LoadOptions) -> LoadOptions,
     cluster: &Cluster,
     test: impl FnOnce(&Load),
@@ -34,7 +34,7 @@ pub(crate) fn run(options: LoadOptions, test: impl FnOnce(&Load)) -> LoadReport 
     let load =
         runtime.block_on(Load::start(LoadOptions { window: Some(WINDOW), ..options })).unwrap();
     // Wait for the first writes, so that connection setup is not measured as an outage.
-    wait_until_it_flows(&load);
+    wait_for_acknowledgements(&load);
     if let Err(failure) = catch_unwind(AssertUnwindSafe(|| test(&load))) {
         // Shut the runtime down in the background after a test failure. Dropping it would block on
         // consumers that are never stopped.
@@ -47,11 +47,13 @@ pub(crate) fn run(options: LoadOptions, test: impl FnOnce(&Load)) -> LoadReport 
 }
 
 /// Waits until records are acknowledged again, so that the next fault hits a steady load.
-pub(crate) fn wait_until_it_flows(load: &Load) {
+pub(crate) fn wait_for_acknowledgements(load: &Load) {
     let start = Instant::now();
-    eventually("all partitions acknowledge", || load.all_answered().then_some(()));
-    let before = load.acknowledged();
-    eventually("the load flows", || (load.acknowledged() > before + FLOW_RECORDS).then_some(()));
+    eventually("all partitions acknowledge", || load.all_partitions_acked().then_some(()));
+    let before = load.acknowledged_count();
+    eventually("the load flows", || {
+        (load.acknowledged_count() > before + FLOW_RECORDS).then_some(())
+    });
     // The delay of an earlier record would be attributed to the next fault.
     eventually("no earlier record is pending", || {
         (u128::from(load.backlog_ms()) <= start.elapsed().as_millis()).then_some(())
@@ -70,11 +72,11 @@ fn print_gaps(gaps: &LoadReport) {
     report(format!("  {}", gaps.verdict.to_string().trim_end()));
 }
 
-pub(crate) fn assert_nothing_broken(report: &LoadReport) {
+pub(crate) fn assert_no_violations(report: &LoadReport) {
     let verdict = &report.verdict;
     let counts = (verdict.lost.count, verdict.duplicated.count, verdict.reordered.count);
     assert_eq!(counts, (0, 0, 0), "lost, duplicated, reordered: {verdict}");
-    assert_eq!(verdict.verdict, Judgement::Pass, "{verdict} {:?}", report.remarks);
+    assert_eq!(verdict.verdict, VerdictKind::Pass, "{verdict} {:?}", report.remarks);
     let remarks = [&report.stopped[..], &report.remarks].concat();
     assert!(remarks.is_empty(), "{remarks:?}");
 }

@@ -14,7 +14,7 @@ pub(crate) fn frame<R: Request>(request: &R, version: i16) -> Bytes {
 }
 
 /// Waits for the response to a request that was sent.
-pub(crate) fn answer<R: Request>(stream: &mut TcpStream, version: i16) -> R::Response {
+pub(crate) fn read_response<R: Request>(stream: &mut TcpStream, version: i16) -> R::Response {
     let mut length = [0; 4];
     stream.read_exact(&mut length).unwrap();
     let mut frame = vec![0; u32::from_be_bytes(length) as usize];
@@ -23,7 +23,7 @@ pub(crate) fn answer<R: Request>(stream: &mut TcpStream, version: i16) -> R::Res
 }
 
 /// Sends a request and returns its response.
-pub(crate) fn ask<R: Request>(stream: &mut TcpStream, request: &R, version: i16) -> R::Response {
+pub(crate) fn call<R: Request>(stream: &mut TcpStream, request: &R, version: i16) -> R::Response {
     stream.write_all(&frame(request, version)).unwrap();
-    answer::<R>(stream, version)
+    read_response::<R>(stream, version)
 }

@@ -5,7 +5,7 @@ use tests::{Mode, janus};
 
 #[test]
 #[ignore = "starts nine clusters"]
-fn soak_the_scenarios_for_disks_hangs_and_growth_give_figures() {
+fn soak_the_disk_hang_and_growth_benchmarks_report_results() {
     let scenarios = "catch-up flush after-bulk-load hang growth";
     let text = janus(&format!("bench run {scenarios} --quick --peer none -o json")).success();
     let report: Value = serde_json::from_str(&text).unwrap();
@@ -20,12 +20,12 @@ fn soak_the_scenarios_for_disks_hangs_and_growth_give_figures() {
 #[test]
 fn a_quick_run_measures_and_leaves_nothing_behind() {
     let temporary = tempfile::tempdir().unwrap();
-    for mode in Mode::ALL.into_iter().take(tests::sized(1, 2)) {
+    for mode in Mode::ALL.into_iter().take(tests::quick_or_soak(1, 2)) {
         let words =
             "bench run cold-start requests replay-catch-up --quick --peer none -o json --mode";
         let text = janus(words)
-            .words(&mode.to_string())
-            .variable("TMPDIR", temporary.path().to_str().unwrap())
+            .split_args(&mode.to_string())
+            .env("TMPDIR", temporary.path().to_str().unwrap())
             .success();
         let report: Value = serde_json::from_str(&text).unwrap();
         assert_eq!(report["verdict"], "none", "a quick run judges nothing: {report}");

@@ -5,27 +5,27 @@ use serde_json::{Value, json};
 use tests::{Cluster, Mode, with_cluster, with_cluster_in};
 
 /// A type check for a JSON value.
-type Kind = fn(&Value) -> bool;
+type TypeCheck = fn(&Value) -> bool;
 
 /// Fails unless the document has these keys, each with a value of its type.
 #[track_caller]
-fn shaped(document: &Value, keys: &[(&str, Kind)]) {
+fn assert_json_shape(document: &Value, keys: &[(&str, TypeCheck)]) {
     for (key, fits) in keys {
         let value = document.get(key).unwrap_or_else(|| panic!("no {key} in {document}"));
         assert!(fits(value), "{key} is {value} in {document}");
     }
 }
 
-fn running_pid(value: &Value) -> bool {
+fn is_running_pid(value: &Value) -> bool {
     value.as_i64().is_some_and(|pid| std::path::Path::new(&format!("/proc/{pid}")).exists())
 }
 
 #[test]
-fn status_says_how_the_cluster_is() {
+fn status_reports_the_cluster_state() {
     with_cluster(&[], |cluster| {
         cluster.create_topic("orders", 4, &[]);
         let status = cluster.wait_until_in_sync();
-        shaped(
+        assert_json_shape(
             &status,
             &[
                 ("cluster_id", Value::is_string),
@@ -46,18 +46,21 @@ fn status_says_how_the_cluster_is() {
         );
         assert_eq!(status["mode"], cluster.mode.to_string());
         assert_eq!(status["bootstrap"], cluster.bootstrap);
-        shaped(&status["controller"], &[("id", Value::is_i64), ("epoch", Value::is_i64)]);
+        assert_json_shape(
+            &status["controller"],
+            &[("id", Value::is_i64), ("epoch", Value::is_i64)],
+        );
         let brokers = status["brokers"].as_array().unwrap();
         assert_eq!(brokers.len(), 3);
         for broker in brokers {
-            shaped(
+            assert_json_shape(
                 broker,
                 &[
                     ("id", Value::is_i64),
                     ("state", |state| state == "running"),
                     ("host", |host| host == "127.0.0.1"),
                     ("port", Value::is_u64),
-                    ("pid", running_pid),
+                    ("pid", is_running_pid),
                     ("epoch", Value::is_i64),
                     ("leaders", Value::is_u64),
                     ("replicas", |replicas| replicas == 4),
@@ -72,7 +75,10 @@ fn status_says_how_the_cluster_is() {
         for controller in controllers {
             let active = controller["id"] == status["controller"]["id"];
             assert_eq!(controller["role"], if active { "active" } else { "standby" });
-            shaped(controller, &[("endpoint", Value::is_string), ("pid", running_pid)]);
+            assert_json_shape(
+                controller,
+                &[("endpoint", Value::is_string), ("pid", is_running_pid)],
+            );
         }
         assert!(status.get("zookeeper").is_some());
 
@@ -91,7 +97,7 @@ fn status_says_how_the_cluster_is() {
 }
 
 #[test]
-fn a_cluster_starts_while_its_killed_servers_are_still_ending() {
+fn a_cluster_starts_while_its_killed_servers_are_still_exiting() {
     with_cluster(&[], |cluster| {
         let status = cluster.status();
         let servers = ["brokers", "controllers"].map(|kind| status[kind].as_array().unwrap());
@@ -129,19 +135,19 @@ fn describing_a_topic_does_not_wait_for_a_broker_that_hangs() {
     });
 }
 
-pub(crate) fn topics_records_groups_and_configuration_go_the_whole_way(cluster: &Cluster) {
-    topics(cluster);
-    records(cluster);
-    groups(cluster);
-    user_text(cluster);
-    configuration(cluster);
+pub(crate) fn topic_record_group_and_config_commands_work_end_to_end(cluster: &Cluster) {
+    check_topic_commands(cluster);
+    check_record_commands(cluster);
+    check_group_commands(cluster);
+    check_control_characters_in_user_text(cluster);
+    check_config_commands(cluster);
     let deleted = cluster.json("topics delete orders");
     assert_eq!(deleted, json!({"deleted": ["orders"]}));
     cluster.wait_for_metadata();
     assert_eq!(cluster.json("topics list"), json!([]));
 }
 
-fn topics(cluster: &Cluster) {
+fn check_topic_commands(cluster: &Cluster) {
     let created = cluster.json(
         "topics create orders --partitions 2 --replication-factor 3 --config retention.ms=1000000",
     );
@@ -165,7 +171,7 @@ fn topics(cluster: &Cluster) {
     }
 }
 
-fn records(cluster: &Cluster) {
+fn check_record_commands(cluster: &Cluster) {
     let lines = "a:1\nb:2\nc:3\nd:4\n";
     let produced = cluster
         .janus("produce orders --key-separator : --header from=test --partition 1 -o json")
@@ -200,7 +206,7 @@ fn records(cluster: &Cluster) {
     );
 }
 
-fn groups(cluster: &Cluster) {
+fn check_group_commands(cluster: &Cluster) {
     let read = cluster.janus("consume orders --group billing --from-beginning --max 3").success();
     assert_eq!(read, "1\n2\n3\n");
     let listed = cluster.json("groups list");
@@ -225,7 +231,7 @@ fn groups(cluster: &Cluster) {
     assert_eq!(cluster.json("groups list"), json!([]));
 }
 
-fn user_text(cluster: &Cluster) {
+fn check_control_characters_in_user_text(cluster: &Cluster) {
     let file = tempfile::NamedTempFile::new().unwrap();
     let saved = "\u{feff}k:\x1b[31m\r\n";
     std::fs::write(file.path(), saved).unwrap();
@@ -247,7 +253,7 @@ fn user_text(cluster: &Cluster) {
     }
 }
 
-fn configuration(cluster: &Cluster) {
+fn check_config_commands(cluster: &Cluster) {
     cluster.json("config set topic orders max.message.bytes=2000000");
     let value = cluster.json("config get topic orders max.message.bytes");
     assert_eq!((&value[0]["value"], &value[0]["source"]), (&json!("2000000"), &json!("topic")));
@@ -258,7 +264,7 @@ fn configuration(cluster: &Cluster) {
     assert!(explained.to_string().contains("min.insync.replicas"), "{explained}");
 }
 
-pub(crate) fn what_cannot_be_done_says_what_where_and_what_to_do(cluster: &Cluster) {
+pub(crate) fn failed_commands_report_the_cause_and_the_fix(cluster: &Cluster) {
     cluster.json("topics create orders --partitions 1");
     for (words, status, reasons) in [
         ("topics create orders", 1, ["orders", "exist"]),

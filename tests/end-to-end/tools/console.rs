@@ -4,8 +4,8 @@ use std::time::Instant;
 
 use serde_json::Value;
 use tests::{
-    Background, Browser, Cluster, Mode, Program, eventually, http, janus, report, with_cluster,
-    with_cluster_in,
+    BackgroundProcess, Browser, Cluster, Mode, Program, eventually, http, janus, report,
+    with_cluster, with_cluster_in,
 };
 
 use crate::tools::console_fields::{
@@ -16,13 +16,13 @@ use crate::tools::console_fields::{
 pub(crate) const TEXT: &str = "document.getElementById('main').textContent";
 
 /// Starts the console, and returns its process and URL.
-pub(crate) fn console(cluster: &Cluster, words: &str) -> (Background, String) {
+pub(crate) fn console(cluster: &Cluster, words: &str) -> (BackgroundProcess, String) {
     start_console(cluster.janus(&format!("console {words}")))
 }
 
 /// Like [`console`], for a complete `janus console` command.
-pub(crate) fn start_console(command: Program) -> (Background, String) {
-    let mut console = command.words("-o json").start();
+pub(crate) fn start_console(command: Program) -> (BackgroundProcess, String) {
+    let mut console = command.split_args("-o json").start();
     let line = console.wait_for("address", |line| line.contains("url"));
     let address: Value = serde_json::from_str(&line).unwrap();
     (console, address["url"].as_str().unwrap().to_owned())
@@ -121,7 +121,7 @@ fn a_leader_is_killed_by_a_click_and_the_next_one_appears() {
     });
 }
 
-pub(crate) fn a_record_is_found_and_what_it_holds_is_text(cluster: &Cluster) {
+pub(crate) fn search_finds_a_record_and_shows_its_content_as_plain_text(cluster: &Cluster) {
     cluster.create_topic("orders", 3, &[]);
     let records: String = (0..20_000).map(|it| format!("k-{it}:{{\"order\":{it}}}\n")).collect();
     let hostile = "<script>window.isHacked=1</script><img src=x onerror='window.isHacked=2'>";
@@ -141,8 +141,8 @@ pub(crate) fn a_record_is_found_and_what_it_holds_is_text(cluster: &Cluster) {
     assert_eq!(browser.evaluate("window.isHacked ?? null"), Value::Null);
     // Check that reloading the page's URL shows the same record.
     let address = browser.evaluate("location.href");
-    browser.go("about:blank");
-    browser.go(address.as_str().unwrap());
+    browser.navigate("about:blank");
+    browser.navigate(address.as_str().unwrap());
     browser.wait_for(
         "the same record",
         "document.querySelector('.record pre')?.textContent.startsWith('<script>')",
@@ -155,7 +155,7 @@ pub(crate) fn a_record_is_found_and_what_it_holds_is_text(cluster: &Cluster) {
 }
 
 #[test]
-fn the_mode_is_switched_by_the_page() {
+fn the_console_switches_the_metadata_mode() {
     with_cluster_in(Mode::Raft, &[], |cluster| {
         cluster.create_topic("orders", 3, &[]);
         let (_console, url) = console(cluster, "--port 0 --allow-changes");
@@ -168,7 +168,7 @@ fn the_mode_is_switched_by_the_page() {
 }
 
 #[test]
-fn a_page_goes_on_when_its_command_or_its_cluster_was_restarted() {
+fn the_page_reconnects_after_a_console_or_cluster_restart() {
     with_cluster_in(Mode::Raft, &[], |cluster| {
         let (first, url) = console(cluster, "--port 0");
         let browser = Browser::open(&format!("{url}#shop"));
@@ -193,7 +193,7 @@ fn a_page_goes_on_when_its_command_or_its_cluster_was_restarted() {
     });
 }
 
-pub(crate) fn foreign_pages_and_uninvited_changes_are_refused(cluster: &Cluster) {
+pub(crate) fn cross_origin_requests_and_unauthorized_changes_are_rejected(cluster: &Cluster) {
     let (_console, url) = console(cluster, "--port 0");
     let host = host(&url).replace("localhost", "127.0.0.1");
     let get = |headers: &[(&str, &str)]| http(&host, "GET", "/", headers, "").0;
@@ -213,7 +213,7 @@ pub(crate) fn foreign_pages_and_uninvited_changes_are_refused(cluster: &Cluster)
     assert_eq!(http(&place, "GET", "/", &[("Cookie", &cookie)], "").0, 200);
 }
 
-pub(crate) fn top_says_the_same_in_a_terminal(cluster: &Cluster) {
+pub(crate) fn top_shows_the_cluster_state_in_a_terminal(cluster: &Cluster) {
     cluster.create_topic("orders", 3, &[]);
     eventually("all is well", || {
         let text = cluster.janus("top").success();

@@ -107,7 +107,7 @@ pub(crate) fn check_download(browser: &Browser, cluster: &Cluster, url: &str) {
     let value = "long ".repeat(12_008);
     cluster.create_topic("documents", 1, &[]);
     cluster.janus("produce documents").input(format!("short\n{value}\n")).success();
-    browser.go(&format!("{url}#topic/documents"));
+    browser.navigate(&format!("{url}#topic/documents"));
     browser.wait_for("both records", &contains("2 records"));
     // Capture the download in the page instead of saving it.
     browser.evaluate("void (URL.createObjectURL = blob => (window.saved = blob, ''))");

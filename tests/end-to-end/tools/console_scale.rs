@@ -10,7 +10,7 @@ use client::{Bootstrap, Client, NewTopic};
 use serde_json::Value;
 use tests::{Browser, Cluster, Mode, report, with_cluster_in};
 
-use crate::protocol::invalid_input::{pids, resident};
+use crate::protocol::invalid_input::{pids, resident_memory};
 use crate::tools::console::{console, contains, search};
 
 const RECORDS: u32 = 5_000_000;
@@ -39,7 +39,7 @@ fn cpu_percent(cluster: &Cluster) -> f64 {
 fn soak_a_record_is_found_among_five_million() {
     with_cluster_in(Mode::Raft, &[], |cluster| {
         cluster.create_topic("orders", 3, &[]);
-        let path = cluster.folder().join("records");
+        let path = cluster.scratch_dir().join("records");
         let mut file = BufWriter::new(fs::File::create(&path).unwrap());
         for number in 0..RECORDS {
             writeln!(file, "k-{number}:{{\"order\":{number},\"sku\":\"{:x}\"}}", number % 977)
@@ -47,7 +47,7 @@ fn soak_a_record_is_found_among_five_million() {
         }
         file.into_inner().unwrap();
         let produce = cluster.janus("produce orders --key-separator : --file").argument(&path);
-        produce.limit(Duration::from_secs(300)).success();
+        produce.timeout(Duration::from_secs(300)).success();
         let (page, url) = console(cluster, "--port 0");
         let browser = Browser::open(&format!("{url}#topic/orders"));
         browser.wait_for("records", "document.querySelectorAll('.found tbody tr').length >= 30");
@@ -57,7 +57,7 @@ fn soak_a_record_is_found_among_five_million() {
             report(format!(
                 "  {key} of {RECORDS} records after {:.1} s, page's process {} MiB",
                 began.elapsed().as_secs_f64(),
-                resident(page.pid(), "VmHWM") >> 20
+                resident_memory(page.pid(), "VmHWM") >> 20
             ));
         }
     });
@@ -88,9 +88,9 @@ fn soak_a_cluster_with_ten_thousand_partitions_is_shown_at_once() {
         let opened = began.elapsed();
         browser.wait_for("the first view", &contains("All replicas are in sync"));
         let shown = began.elapsed();
-        browser.go("about:blank");
+        browser.navigate("about:blank");
         let again = Instant::now();
-        browser.go(&url);
+        browser.navigate(&url);
         browser.wait_for("the first view", &contains("All replicas are in sync"));
         report(format!(
             "  first view after {} ms (the browser itself: {} ms), again after {} ms",
@@ -101,7 +101,7 @@ fn soak_a_cluster_with_ten_thousand_partitions_is_shown_at_once() {
         let with = cpu_percent(cluster);
         report(format!(
             "  the cluster takes {with:.1} % of a core with the page, {without:.1} % without; page's process {} MiB",
-            resident(page.pid(), "VmHWM") >> 20
+            resident_memory(page.pid(), "VmHWM") >> 20
         ));
     });
 }
@@ -128,15 +128,15 @@ fn pictures_of_every_view() {
         let views = "brokers broker/1 controllers topics topic/orders groups group/readers \
                      transactions users acls mode shop";
         for view in views.split(' ').chain([""]) {
-            look_at(&browser, &url, view, Some(&folder));
+            open_view(&browser, &url, view, Some(&folder));
         }
         assert_ne!(browser.evaluate(crate::tools::console::TEXT), Value::Null);
     });
 }
 
 /// Opens a view, and saves screenshots if `folder` is set.
-pub(crate) fn look_at(browser: &Browser, url: &str, view: &str, folder: Option<&Path>) {
-    browser.go(&format!("{url}#{view}"));
+pub(crate) fn open_view(browser: &Browser, url: &str, view: &str, folder: Option<&Path>) {
+    browser.navigate(&format!("{url}#{view}"));
     browser.wait_for("the view", "!document.querySelector('main [aria-busy=true]')");
     let Some(folder) = folder else { return };
     std::thread::sleep(Duration::from_secs(2));
@@ -145,7 +145,7 @@ pub(crate) fn look_at(browser: &Browser, url: &str, view: &str, folder: Option<&
         for is_dark in [false, true] {
             let shade = if is_dark { "dark" } else { "light" };
             let path = folder.join(format!("{name}-{width}-{shade}.png"));
-            fs::write(path, browser.picture(width, is_dark)).unwrap();
+            fs::write(path, browser.screenshot(width, is_dark)).unwrap();
         }
     }
     let overflow = browser.evaluate("document.documentElement.scrollWidth");

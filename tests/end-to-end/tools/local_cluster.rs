@@ -8,13 +8,13 @@ use std::process::Stdio;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
-use support::{Folder, describe};
+use support::{ClusterDirectory, describe};
 
 /// Keeps a brief stall of the test machine from causing an election.
 const LONG_ELECTION_TIMEOUT: &str = "--set controller.quorum.election.timeout.ms=4000";
 
 /// Whether a process is still running. A zombie process counts as exited.
-fn runs(pid: &Value) -> bool {
+fn is_running(pid: &Value) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     stat.rsplit(") ").next().is_some_and(|rest| !rest.is_empty() && !rest.starts_with('Z'))
 }
@@ -29,8 +29,8 @@ fn states(status: &Value) -> Vec<&str> {
 }
 
 #[test]
-fn a_cluster_is_made_used_broken_mended_and_removed() {
-    let folder = Folder::new();
+fn a_cluster_is_created_used_recovered_from_kills_and_removed() {
+    let folder = ClusterDirectory::new();
     let up = folder.json(&format!("up --detach --port 0 {LONG_ELECTION_TIMEOUT}"));
     assert_eq!(up["mode"], "raft");
     assert_eq!(up["created"], true);
@@ -45,10 +45,10 @@ fn a_cluster_is_made_used_broken_mended_and_removed() {
         status["controllers"].as_array().unwrap().iter().filter(|it| it["role"] == "active");
     assert_eq!(roles.map(|it| &it["id"]).collect::<Vec<_>>(), [active]);
     let old_pids = pids(&status);
-    assert!(old_pids.iter().all(runs));
+    assert!(old_pids.iter().all(is_running));
 
     let bootstrap = up["bootstrap"].as_str().unwrap();
-    let secret = folder.data().join("secret");
+    let secret = folder.data_dir().join("secret");
     let line = format!("status --bootstrap {bootstrap} --secret-file {}", secret.display());
     let elsewhere = folder.json(&line);
     for key in ["cluster_id", "mode", "generation", "controller", "bootstrap"] {
@@ -60,7 +60,7 @@ fn a_cluster_is_made_used_broken_mended_and_removed() {
     let topic = folder.json("topics create orders --partitions 6");
     assert_eq!((&topic["partitions"], &topic["replication_factor"]), (&json!(6), &json!(3)));
     let lines: String = (0..100).map(|number| format!("k{number}:v{number}\n")).collect();
-    let produced = folder.pipe("produce orders --key-separator : -o json", &lines);
+    let produced = folder.run_with_input("produce orders --key-separator : -o json", &lines);
     assert_eq!(serde_json::from_str::<Value>(&produced).unwrap()["acknowledged"], 100);
 
     let killed = folder.json("kill leader orders 0")["servers"][0].clone();
@@ -70,7 +70,9 @@ fn a_cluster_is_made_used_broken_mended_and_removed() {
     let broker = &status["brokers"][id as usize - 1];
     assert_eq!((&broker["state"], &broker["pid"]), (&json!("down"), &Value::Null));
     assert!(
-        folder.fail(&format!("kill broker {id}"), 1).contains(&format!("janus start broker {id}"))
+        folder
+            .run_expecting_failure(&format!("kill broker {id}"), 1)
+            .contains(&format!("janus start broker {id}"))
     );
 
     folder.run(&format!("start broker {id}"));
@@ -78,7 +80,7 @@ fn a_cluster_is_made_used_broken_mended_and_removed() {
     assert_eq!(states(&status), ["running"; 3]);
 
     folder.run("down");
-    assert!(!pids(&status).iter().any(runs), "down leaves a process");
+    assert!(!pids(&status).iter().any(is_running), "down leaves a process");
     let status = folder.status();
     assert_eq!(states(&status), ["down"; 3]);
     assert_eq!(status["controller"], Value::Null);
@@ -91,19 +93,19 @@ fn a_cluster_is_made_used_broken_mended_and_removed() {
     values.sort_unstable();
     values.dedup();
     assert_eq!(values.len(), 100);
-    let error = folder.fail("up --detach --brokers 5", 2);
+    let error = folder.run_expecting_failure("up --detach --brokers 5", 2);
     assert!(error.contains("3 brokers") && error.contains("janus brokers add"), "{error}");
-    assert!(folder.fail("up --detach --port 33500", 2).contains("omit --port"));
+    assert!(folder.run_expecting_failure("up --detach --port 33500", 2).contains("omit --port"));
 
     let running = pids(&folder.status());
     folder.run("down --wipe --yes");
-    assert!(!running.iter().any(runs), "down leaves a process");
-    assert!(!folder.data().exists());
+    assert!(!running.iter().any(is_running), "down leaves a process");
+    assert!(!folder.data_dir().exists());
 }
 
 #[test]
 fn servers_are_paused_resumed_stopped_and_restarted() {
-    let folder = Folder::new();
+    let folder = ClusterDirectory::new();
     folder.run(&format!("up --detach --port 0 {LONG_ELECTION_TIMEOUT}"));
     folder.run("topics create orders --partitions 3");
 
@@ -114,18 +116,22 @@ fn servers_are_paused_resumed_stopped_and_restarted() {
     assert_eq!(paused["controller"]["id"], resumed["controller"]["id"]);
 
     folder.run("stop broker 2");
-    assert!(folder.fail("restart all", 1).contains("janus start broker 2"));
+    assert!(folder.run_expecting_failure("restart all", 1).contains("janus start broker 2"));
     let status = folder.wait_for_status(|status| status["brokers"][1]["leaders"] == 0);
     assert_eq!(status["brokers"][1]["state"], "down");
     assert_eq!(status["offline"], 0);
     assert_eq!(folder.json("start all")["servers"], json!([{"role": "broker", "id": 2}]));
 
     let before = pids(&folder.status());
-    let file = folder.data().join("broker-3/server.properties");
+    let file = folder.data_dir().join("broker-3/server.properties");
     let valid = std::fs::read_to_string(&file).unwrap();
     std::fs::write(&file, format!("{valid}num.io.threads=many\n")).unwrap();
     for target in ["broker 3", "all"] {
-        assert!(folder.fail(&format!("restart {target}"), 1).contains("num.io.threads"));
+        assert!(
+            folder
+                .run_expecting_failure(&format!("restart {target}"), 1)
+                .contains("num.io.threads")
+        );
         assert_eq!(pids(&folder.status()), before, "an invalid file stops no server");
     }
     std::fs::write(&file, valid).unwrap();
@@ -137,8 +143,8 @@ fn servers_are_paused_resumed_stopped_and_restarted() {
 }
 
 #[test]
-fn without_detach_it_stays_and_ctrl_c_stops_everything() {
-    let folder = Folder::new();
+fn up_without_detach_stays_in_the_foreground_until_ctrl_c() {
+    let folder = ClusterDirectory::new();
     let mut command = folder.command("up --port 0 --brokers 1 --controllers 1 -o json");
     let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
     let mut line = String::new();
@@ -149,25 +155,26 @@ fn without_detach_it_stays_and_ctrl_c_stops_everything() {
     assert_eq!(states(&status), ["running"]);
     kill_process(Pid::from_child(&child), Signal::INT).unwrap();
     assert!(child.wait().unwrap().success());
-    assert!(!pids(&status).iter().any(runs), "Ctrl-C leaves a process");
+    assert!(!pids(&status).iter().any(is_running), "Ctrl-C leaves a process");
 }
 
 #[test]
-fn settings_that_do_not_fit_together_are_refused_before_anything_starts() {
-    let folder = Folder::new();
+fn conflicting_settings_are_rejected_before_any_server_starts() {
+    let folder = ClusterDirectory::new();
     let small = "--detach --port 0 --brokers 1 --controllers 1";
-    let error = folder.fail(&format!("up {small} --set broker.session.timeout.ms=100"), 2);
+    let error =
+        folder.run_expecting_failure(&format!("up {small} --set broker.session.timeout.ms=100"), 2);
     assert!(error.contains("broker.heartbeat.interval.ms"), "{error}");
-    assert!(!folder.data().join("cluster.json").exists());
+    assert!(!folder.data_dir().join("cluster.json").exists());
 }
 
 #[test]
 fn a_server_that_does_not_start_shows_its_log_and_the_others_are_stopped() {
-    let folder = Folder::new();
+    let folder = ClusterDirectory::new();
     folder.run("up --detach --port 0 --brokers 1 --controllers 1");
     folder.run("down");
-    std::fs::remove_file(folder.data().join("broker-1/data/meta.properties")).unwrap();
-    let error = folder.fail("up --detach", 1);
+    std::fs::remove_file(folder.data_dir().join("broker-1/data/meta.properties")).unwrap();
+    let error = folder.run_expecting_failure("up --detach", 1);
     assert!(error.contains("broker 1 exited"), "{error}");
     assert!(error.contains("not formatted"), "{error}");
     let status = folder.status();
@@ -177,7 +184,7 @@ fn a_server_that_does_not_start_shows_its_log_and_the_others_are_stopped() {
 
 #[test]
 fn no_server_is_left_behind_when_a_later_one_cannot_be_started() {
-    let folder = Folder::new();
+    let folder = ClusterDirectory::new();
     folder.run("up --detach --port 0 --brokers 1 --controllers 1");
     folder.run("down");
     // Provide only the controller binary, so that `janus up` fails after starting the controllers.
@@ -188,14 +195,14 @@ fn no_server_is_left_behind_when_a_later_one_cannot_be_started() {
     assert_eq!(up.status.code(), Some(1), "{}", describe(&up));
     let processes = std::fs::read_dir("/proc").unwrap().flatten();
     let lines = processes.filter_map(|it| std::fs::read_to_string(it.path().join("cmdline")).ok());
-    let data = folder.data().display().to_string();
+    let data = folder.data_dir().display().to_string();
     assert_eq!(lines.filter(|line| line.contains(&data)).collect::<Vec<_>>(), [""; 0]);
 }
 
 #[test]
-fn two_clusters_do_not_meet() {
-    let one = Folder::new();
-    let two = Folder::new();
+fn two_local_clusters_use_separate_ports() {
+    let one = ClusterDirectory::new();
+    let two = ClusterDirectory::new();
     let small = "--brokers 1 --controllers 1 --detach";
     let first = one.json(&format!("up --port 0 {small}"))["bootstrap"].clone();
     let port = first.as_str().unwrap().rsplit(':').next().unwrap();
@@ -209,13 +216,13 @@ fn two_clusters_do_not_meet() {
 }
 
 #[test]
-fn a_wait_says_what_for_and_ends() {
-    let folder = Folder::new();
+fn a_waiting_command_reports_the_reason_and_times_out() {
+    let folder = ClusterDirectory::new();
     folder.run(
         "up --detach --port 0 --brokers 1 --controllers 1 --set offsets.topic.replication.factor=3",
     );
     let reason = "offsets.topic.replication.factor is 3, but the cluster has only 1 live broker";
-    let error = folder.fail("groups describe billing --timeout 15", 1);
+    let error = folder.run_expecting_failure("groups describe billing --timeout 15", 1);
     assert!(
         error.contains(&format!("waiting: group 'billing' has no coordinator: {reason}")),
         "{error}"
@@ -243,7 +250,7 @@ fn a_wait_says_what_for_and_ends() {
 
 #[test]
 fn zookeeper_home_selects_another_installation_which_logs_to_the_same_file() {
-    let folder = Folder::new();
+    let folder = ClusterDirectory::new();
     let home = std::env::var("KAFKA_ZOOKEEPER_HOME").expect("`make e2e` sets it");
     let mut up = folder.command(
         "up --detach --port 0 --mode zookeeper --zookeepers 1 --brokers 1 --controllers 1",
@@ -251,13 +258,13 @@ fn zookeeper_home_selects_another_installation_which_logs_to_the_same_file() {
     let up = up.env("ZOOKEEPER_HOME", &home).output().unwrap();
     assert!(up.status.success(), "{}", describe(&up));
     folder.run("topics create orders");
-    let log = std::fs::read_to_string(folder.data().join("zookeeper-1/server.log")).unwrap();
+    let log = std::fs::read_to_string(folder.data_dir().join("zookeeper-1/server.log")).unwrap();
     assert!(log.contains(&format!("{home}/libs/zookeeper-3.")), "{log}");
 }
 
 #[test]
 fn flags_reach_the_servers_as_typed_whatever_the_shell_exports() {
-    let folder = Folder::new();
+    let folder = ClusterDirectory::new();
     let run = |line: &str| {
         let variables = [
             ("KAFKA_ZOOKEEPER_CONNECT", "127.0.0.1:1"),

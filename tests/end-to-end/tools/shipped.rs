@@ -8,7 +8,7 @@ use tests::{Program, binaries, demo_binaries};
 fn no_server_build_can_enable_a_mutant() {
     let test_build = demo_binaries();
     let reads_variable = |program| {
-        Program::new("grep").words("-q JANUS_MISTAKE").argument(program).run().status.code()
+        Program::new("grep").split_args("-q JANUS_MISTAKE").argument(program).run().status.code()
     };
     for directory in [&binaries(), &test_build] {
         for server in ["janus-broker", "janus-controller"] {

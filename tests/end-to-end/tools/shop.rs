@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tests::{Browser, Mode, eventually, http, janus, report};
 
 #[test]
-fn the_shop_sells_through_kills_and_a_switch_in_each_direction() {
+fn the_demo_shop_survives_kills_and_mode_switches_in_both_directions() {
     // Use a `--seconds` shorter than the fault schedule, to check that the demo waits for every
     // fault.
     for mode in Mode::ALL {
@@ -28,7 +28,7 @@ fn the_shop_sells_through_kills_and_a_switch_in_each_direction() {
 }
 
 #[test]
-fn a_visitor_cuts_the_network_and_nothing_is_lost() {
+fn a_network_partition_from_the_demo_page_loses_nothing() {
     // Use a long run, so that the demo's scheduled faults come after those injected through the
     // page.
     let mut shop = janus("demo --page --seconds 900 --rate 200 -o json").start();

@@ -6,9 +6,11 @@ use std::net::TcpStream;
 use kafka::messages::FetchRequest;
 use kafka::messages::fetch::{FetchPartition, FetchTopic};
 use serde_json::{Value, json};
-use tests::{Background, Browser, Cluster, eventually, http, with_any_cluster, with_cluster};
+use tests::{
+    BackgroundProcess, Browser, Cluster, eventually, http, with_any_cluster, with_cluster,
+};
 
-use crate::support::wire::ask;
+use crate::support::wire::call;
 use crate::tools::console::{console, contains, wait_for_row};
 
 const SETTINGS: [&str; 2] =
@@ -25,7 +27,7 @@ fn wait_for(cluster: &Cluster, options: &str, suffix: &str) -> String {
 }
 
 /// Starts a transaction with one record, whose value is the transactional id.
-fn begin(cluster: &Cluster, id: &str) -> Background {
+fn begin_transaction(cluster: &Cluster, id: &str) -> BackgroundProcess {
     let mut producer = cluster.janus(&format!("produce orders --transactional {id}")).start();
     producer.write(format!("{id}\n").as_bytes());
     wait_for(cluster, "--isolation uncommitted", id);
@@ -48,11 +50,11 @@ fn a_fetch_session_can_change_its_isolation_level(cluster: &Cluster, fetch_offse
         vec![FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..Default::default() }];
     let topics = vec![FetchTopic { topic: "orders".into(), partitions, ..Default::default() }];
     let first = FetchRequest { isolation_level: 1, session_epoch: 0, topics, ..Default::default() };
-    let committed = ask(broker, &first, 12);
+    let committed = call(broker, &first, 12);
     assert!(committed.responses[0].partitions[0].records.as_ref().unwrap().is_empty());
     let session_id = committed.session_id;
     let next = FetchRequest { session_id, session_epoch: 1, ..Default::default() };
-    let uncommitted = ask(broker, &next, 12).responses;
+    let uncommitted = call(broker, &next, 12).responses;
     assert_eq!(uncommitted.len(), 1, "the open transaction is now readable");
     assert!(!uncommitted[0].partitions[0].records.as_ref().unwrap().is_empty());
 }
@@ -75,7 +77,7 @@ fn a_signal_that_arrives_with_the_end_of_the_input_aborts() {
     with_any_cluster(&SETTINGS, |cluster| {
         cluster.create_topic("orders", 1, &[]);
         for number in 0..8 {
-            let producer = begin(cluster, &format!("partial-{number}"));
+            let producer = begin_transaction(cluster, &format!("partial-{number}"));
             producer.terminate();
             let (status, lines) = producer.finish();
             assert_eq!(status.code(), Some(1), "{lines:?}");
@@ -92,10 +94,10 @@ fn tools_show_only_committed_records_and_end_open_transactions() {
         let committed =
             cluster.janus("produce orders --transactional done").input("a\nb\n").success();
         assert_eq!(committed, "2 records committed\n");
-        let mut interrupted = begin(cluster, "interrupted");
+        let mut interrupted = begin_transaction(cluster, "interrupted");
         interrupted.interrupt();
         interrupted.wait_for("the abort", |line| line.contains("the transaction was aborted"));
-        let mut stuck = begin(cluster, "stuck");
+        let mut stuck = begin_transaction(cluster, "stuck");
         cluster.janus("produce orders").input("plain\n").success();
         assert_eq!(consume(cluster, ""), "a b");
         assert!(oldest_transaction_seconds(cluster) > 0.0);

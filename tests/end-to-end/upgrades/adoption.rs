@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use std::path::PathBuf;
 
 use tempfile::TempDir;
-use tests::{Background, Program, binaries, eventually, janus};
+use tests::{BackgroundProcess, Program, binaries, eventually, janus};
 
 const FIXTURE: &str = "fixtures/kraft";
 
@@ -22,7 +22,7 @@ impl Node {
         let sockets = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let [broker, controller] = sockets.map(|it| it.local_addr().unwrap().to_string());
         let node = Self { root: tempfile::tempdir().unwrap(), broker, controller };
-        Program::new("cp").words("-r").argument(FIXTURE).argument(node.path("data")).success();
+        Program::new("cp").split_args("-r").argument(FIXTURE).argument(node.path("data")).success();
         let properties = format!(
             "process.roles=broker,controller\nnode.id=1\nlog.dirs={}\n\
              listeners=PLAINTEXT://{},CONTROLLER://{}\ncontroller.listener.names=CONTROLLER\n\
@@ -65,7 +65,7 @@ impl Node {
 
     fn assert_unchanged(&self) {
         Program::new("diff")
-            .words("-r -x .lock")
+            .split_args("-r -x .lock")
             .argument(FIXTURE)
             .argument(self.path("data"))
             .success();
@@ -78,7 +78,7 @@ fn assert_blocked(command: Program, reason: &str) {
     assert!(finished.status.code() == Some(1) && finished.stdout.contains(reason), "{finished}");
 }
 
-fn stop(server: Background) {
+fn stop(server: BackgroundProcess) {
     server.terminate();
     let (status, lines) = server.finish();
     assert!(status.success() && !lines.iter().any(|it| it.contains(" ERROR ")), "{lines:#?}");
@@ -169,8 +169,11 @@ fn a_blocked_adoption_from_kraft_changes_nothing() {
         assert!(plan.contains(expected), "{plan}");
     }
     assert_blocked(node.prepare(1), "the ID of a broker");
-    assert_blocked(node.prepare(101).words("--controllers 102@127.0.0.1:1"), "Kafka's voters [1]");
-    assert_blocked(node.prepare(101).words("--set authorizer.class.name="), "has ACLs");
+    assert_blocked(
+        node.prepare(101).split_args("--controllers 102@127.0.0.1:1"),
+        "Kafka's voters [1]",
+    );
+    assert_blocked(node.prepare(101).split_args("--set authorizer.class.name="), "has ACLs");
     let segment = node.path("data/__cluster_metadata-0/00000000000000000000.log");
     let bytes = fs::read(&segment).unwrap();
     fs::write(&segment, &bytes[..bytes.len() - 1]).unwrap();

@@ -16,7 +16,7 @@ use tokio::runtime::Runtime;
 
 use crate::modes::store_identity::assert_rejected;
 use crate::tools::console::{TEXT, contains, search, wait_for_row};
-use crate::tools::console_scale::look_at;
+use crate::tools::console_scale::open_view;
 
 const RECORDS: usize = 3000;
 
@@ -30,7 +30,7 @@ const SMALL: [(&str, &str); 5] = [
     ("log.cleaner.dedupe.buffer.size", "33554432"),
 ];
 
-pub(crate) fn small(release: KafkaRelease) -> KafkaOptions {
+pub(crate) fn small_kafka_options(release: KafkaRelease) -> KafkaOptions {
     let mut options = KafkaOptions::new(release);
     options.small = true;
     options.settings = SMALL.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
@@ -42,12 +42,12 @@ pub(crate) fn small(release: KafkaRelease) -> KafkaOptions {
 /// Checks the web console against an Apache Kafka cluster. If `JANUS_PICTURES` names a directory, a
 /// screenshot of every view is saved there.
 #[test]
-fn the_page_shows_a_cluster_of_apache_kafka() {
+fn the_console_shows_an_apache_kafka_cluster() {
     let folder = tempfile::tempdir().unwrap();
     let runtime = Runtime::new().unwrap();
     let _in_runtime = runtime.enter();
-    let options = KafkaOptions { coordinators: 1, ..small(KafkaRelease::Kafka43) };
-    let mut kafka = runtime.block_on(KafkaCluster::make(folder.path(), options)).unwrap();
+    let options = KafkaOptions { coordinators: 1, ..small_kafka_options(KafkaRelease::Kafka43) };
+    let mut kafka = runtime.block_on(KafkaCluster::create(folder.path(), options)).unwrap();
     kafka.start_all().unwrap();
     runtime.block_on(kafka.wait_until_serving()).unwrap();
     let bootstrap = kafka.bootstrap();
@@ -70,7 +70,7 @@ fn the_page_shows_a_cluster_of_apache_kafka() {
         ("controllers", &["active"]),
         ("groups", &["readers", "classic"]),
     ] {
-        look_at(&browser, url, view, pictures.as_deref());
+        open_view(&browser, url, view, pictures.as_deref());
         wait_for_row(&browser, row);
     }
     for (view, text) in [
@@ -78,18 +78,18 @@ fn the_page_shows_a_cluster_of_apache_kafka() {
         ("users", "The cluster has no SCRAM users"),
         ("acls", "the cluster has no authorizer"),
     ] {
-        look_at(&browser, url, view, pictures.as_deref());
+        open_view(&browser, url, view, pictures.as_deref());
         browser.wait_for(text, &contains(text));
     }
     for view in ["", "topics", "groups", "group/readers", "controllers", "mode", "topic/orders"] {
-        look_at(&browser, url, view, pictures.as_deref());
+        open_view(&browser, url, view, pictures.as_deref());
         let text = browser.evaluate(TEXT).to_string();
         let is_broken = ["undefined", "NaN", "null", "[object"].iter().any(|it| text.contains(it));
         assert!(!is_broken, "{view}: {text}");
     }
     search(&browser, "k-4321");
 
-    browser.go(url);
+    browser.navigate(url);
     runtime.block_on(kafka.kill(ServerId::broker(2))).unwrap();
     browser.wait_for("it is down", &contains("Broker 2 is down"));
     browser.wait_for("the others lead", &contains("new leader"));
@@ -99,7 +99,7 @@ fn the_page_shows_a_cluster_of_apache_kafka() {
 }
 
 #[test]
-fn apache_kafka_goes_on_where_janus_stopped() {
+fn apache_kafka_resumes_from_the_data_of_janus() {
     migrate_to_kafka(|_| {});
 }
 
@@ -153,13 +153,13 @@ fn migrate_to_kafka(afterwards: impl FnOnce(&Cluster)) {
         ] {
             cluster.json(&format!("stop {server}"));
         }
-        let folder = cluster.folder().join("kafka");
-        let mut options = small(KafkaRelease::Kafka39);
+        let folder = cluster.scratch_dir().join("kafka");
+        let mut options = small_kafka_options(KafkaRelease::Kafka39);
         options.coordinators = 0;
         options.settings.push(("zookeeper.connect".into(), connect));
         let runtime = Runtime::new().unwrap();
         let _in_runtime = runtime.enter();
-        let mut kafka = runtime.block_on(KafkaCluster::make(&folder, options)).unwrap();
+        let mut kafka = runtime.block_on(KafkaCluster::create(&folder, options)).unwrap();
         for id in 1..=3 {
             let data = cluster.log_dir(id);
             let properties = format!("version=0\nbroker.id={id}\ncluster.id={cluster_id}\n");
@@ -187,7 +187,7 @@ fn migrate_to_kafka(afterwards: impl FnOnce(&Cluster)) {
             });
         // A Janus controller started on Kafka's ensemble must exit instead of becoming a standby.
         cluster.expect_error("Apache Kafka is running");
-        let properties = cluster.data().join("controller-101/server.properties");
+        let properties = cluster.data_dir().join("controller-101/server.properties");
         let error =
             Program::new(binaries().join("janus-controller")).argument(properties).run().failure(2);
         assert!(error.contains("Apache Kafka is running"), "{error}");

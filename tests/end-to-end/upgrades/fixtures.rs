@@ -16,7 +16,7 @@ fn numbers(from: usize, to: usize) -> String {
 }
 
 /// Checks what `tests/fixtures/create` wrote, and appends a record.
-fn assert_whole(cluster: &Cluster) {
+fn assert_data_intact(cluster: &Cluster) {
     cluster.wait_until_in_sync();
     assert_eq!(read(cluster, "orders", 0), numbers(1, 500));
     assert_eq!(read(cluster, "orders", 1), numbers(501, 1000));
@@ -38,8 +38,8 @@ fn assert_whole(cluster: &Cluster) {
 }
 
 #[test]
-fn a_cluster_of_the_first_version_starts_whole() {
-    with_old_cluster("5d2892b", assert_whole);
+fn a_cluster_of_the_first_version_starts_intact() {
+    with_old_cluster("5d2892b", assert_data_intact);
 }
 
 /// Checks the users, ACLs, quotas and transactions that `tests/fixtures/create` wrote.
@@ -58,14 +58,14 @@ fn assert_security_and_transactions(cluster: &Cluster) {
 /// The fixture has a metadata export that the old release wrote. `janus metadata diff` parses it
 /// and verifies its hash, even if it is compared with itself.
 fn assert_export_is_readable(cluster: &Cluster) {
-    let export = cluster.data().join("export.json");
+    let export = cluster.data_dir().join("export.json");
     cluster.janus("metadata diff").argument(&export).argument(&export).success();
 }
 
 #[test]
-fn a_switched_cluster_of_release_0_2_0_starts_whole_and_is_finalized() {
+fn a_switched_cluster_of_release_0_2_0_starts_intact_and_is_finalized() {
     with_old_cluster("777b8f5", |cluster| {
-        assert_whole(cluster);
+        assert_data_intact(cluster);
         assert_eq!(cluster.status()["features"]["finalized"]["janus.version"], 3);
         assert_security_and_transactions(cluster);
         assert_export_is_readable(cluster);
@@ -103,9 +103,9 @@ fn assert_compacted_topics(cluster: &Cluster) {
 /// The release that wrote this fixture left offset gaps between compacted segments. They must not
 /// be mistaken for the result of a power loss.
 #[test]
-fn compacted_logs_with_gaps_between_segments_start_whole() {
+fn compacted_logs_with_gaps_between_segments_load_intact() {
     with_old_cluster("99edd2f", |cluster| {
-        assert_whole(cluster);
+        assert_data_intact(cluster);
         assert_security_and_transactions(cluster);
         assert_compacted_topics(cluster);
 
@@ -117,9 +117,9 @@ fn compacted_logs_with_gaps_between_segments_start_whole() {
 }
 
 #[test]
-fn a_switched_cluster_at_level_4_starts_whole() {
+fn a_switched_cluster_at_level_4_starts_intact() {
     with_old_cluster("ff4e6b7d", |cluster| {
-        assert_whole(cluster);
+        assert_data_intact(cluster);
         assert_eq!(cluster.status()["features"]["finalized"]["janus.version"], 4);
         assert_security_and_transactions(cluster);
         assert_compacted_topics(cluster);
@@ -128,25 +128,25 @@ fn a_switched_cluster_at_level_4_starts_whole() {
 }
 
 #[test]
-fn a_switched_cluster_at_level_3_starts_whole() {
+fn a_switched_cluster_at_level_3_starts_intact() {
     with_old_cluster("level-3", |cluster| {
-        assert_whole(cluster);
+        assert_data_intact(cluster);
         assert_security_and_transactions(cluster);
     });
 }
 
 #[test]
-fn a_switched_cluster_at_level_2_starts_whole() {
+fn a_switched_cluster_at_level_2_starts_intact() {
     with_old_cluster("level-2", |cluster| {
-        assert_whole(cluster);
+        assert_data_intact(cluster);
         assert_eq!(cluster.status()["features"]["finalized"]["janus.version"], 2);
     });
 }
 
 #[test]
-fn a_switched_cluster_at_level_1_starts_whole_and_is_finalized() {
+fn a_switched_cluster_at_level_1_starts_intact_and_is_finalized() {
     with_old_cluster("a5ebc50", |cluster| {
-        assert_whole(cluster);
+        assert_data_intact(cluster);
         assert_export_is_readable(cluster);
         let status = cluster
             .wait_for_status("it can be finalized", |it| it["features"]["can_finalize"] == true);
@@ -178,7 +178,7 @@ fn a_pinned_cluster_reports_its_build_and_is_finalized_by_kafkas_tool() {
             .wait_for_status("it can be finalized", |it| it["features"]["can_finalize"] == true);
         let build = status["features"]["servers"][0]["build"].as_str().unwrap();
         for program in ["janus", "janus-broker", "janus-controller"] {
-            let version = Program::new(binaries().join(program)).words("--version").success();
+            let version = Program::new(binaries().join(program)).split_args("--version").success();
             assert!(
                 version.ends_with(&format!("(build {build}, janus.version 1-{LATEST})\n")),
                 "{version}"

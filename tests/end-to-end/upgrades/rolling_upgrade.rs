@@ -12,10 +12,10 @@ use grpc::client::connect;
 use grpc::{DescribeQuorumReply, TransferLeadershipRequest};
 use lab::load::Load;
 use metadata::features::LATEST;
-use tests::{Cluster, Mode, Program, binaries, eventually, report, with_cluster_of};
+use tests::{Cluster, Mode, Program, binaries, eventually, report, with_cluster_of_release};
 use tokio::runtime::Runtime;
 
-use crate::support::load::{assert_nothing_broken, under_load, wait_until_it_flows};
+use crate::support::load::{assert_no_violations, under_load, wait_for_acknowledgements};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const BROKERS: [&str; 3] = ["broker 1", "broker 2", "broker 3"];
@@ -57,7 +57,7 @@ fn soak_a_released_cluster_is_upgraded_rolled_back_and_finalized() {
     let old = std::env::var_os("JANUS_RELEASED_BIN_DIR").expect("JANUS_RELEASED_BIN_DIR is set");
     let (old, new) = (PathBuf::from(old), binaries());
     assert_ne!(version(&old), version(&new));
-    with_cluster_of(&old, &SETTINGS, |cluster| {
+    with_cluster_of_release(&old, &SETTINGS, |cluster| {
         let report = under_load(cluster, |load| {
             let operator = Operator { cluster, load, old: &old, new: &new };
             operator.upgrade_brokers_first();
@@ -66,9 +66,9 @@ fn soak_a_released_cluster_is_upgraded_rolled_back_and_finalized() {
             if RELEASED_LEVEL < LATEST {
                 operator.finalize();
             }
-            operator.administer(&new);
+            operator.change_and_verify_metadata(&new);
         });
-        assert_nothing_broken(&report);
+        assert_no_violations(&report);
         for (server, log) in cluster.logs() {
             // Check that no controller logged this text, which means that it could not decode a
             // raft message.
@@ -78,7 +78,7 @@ fn soak_a_released_cluster_is_upgraded_rolled_back_and_finalized() {
 }
 
 fn version(release: &Path) -> String {
-    Program::new(release.join("janus-controller")).words("--version").success()
+    Program::new(release.join("janus-controller")).split_args("--version").success()
 }
 
 impl Operator<'_> {
@@ -95,12 +95,12 @@ impl Operator<'_> {
                 self.send_snapshot(NEW, OLD);
             }
             self.elect(controller);
-            self.administer(self.new);
+            self.change_and_verify_metadata(self.new);
             self.switch_mode();
         }
         self.restart(self.new, &BROKERS[2..]);
         self.restart(self.new, &CONTROLLERS[1..]);
-        self.administer(self.old);
+        self.change_and_verify_metadata(self.old);
         self.commit(SNAPSHOT_COMMITS);
     }
 
@@ -108,15 +108,15 @@ impl Operator<'_> {
         self.restart(self.old, &BROKERS[..1]);
         self.restart(self.old, &CONTROLLERS);
         self.restart(self.old, &BROKERS[1..]);
-        self.administer(self.old);
+        self.change_and_verify_metadata(self.old);
         self.commit(SNAPSHOT_COMMITS);
     }
 
     fn upgrade_controllers_first(&self) {
         self.restart(self.new, &CONTROLLERS);
-        self.administer(self.new);
+        self.change_and_verify_metadata(self.new);
         self.restart(self.new, &BROKERS);
-        self.administer(self.new);
+        self.change_and_verify_metadata(self.new);
     }
 
     /// Finalizes the previous release's feature level. `janus features finalize` would ask for the
@@ -155,11 +155,11 @@ impl Operator<'_> {
         self.stop(103);
         for (from, to) in [(OLD, NEW), (NEW, OLD)] {
             self.load.mark_fault(&format!("transfer from {from} to {to}"));
-            let before = self.active_view();
+            let before = self.describe_quorum();
             assert_eq!(before.active_id, from);
             assert!(self.request_transfer(&before, to), "controller {from} refused the transfer");
             let after = eventually("another controller is active", || {
-                Some(self.active_view()).filter(|view| view.active_id != from)
+                Some(self.describe_quorum()).filter(|view| view.active_id != from)
             });
             let [old_term, term] = [&before, &after].map(|view| view.epoch.unwrap().term);
             assert_eq!((after.active_id, term), (to, old_term + 1));
@@ -177,20 +177,20 @@ impl Operator<'_> {
     fn send_snapshot(&self, from: i32, to: i32) {
         self.elect(from);
         self.stop(to);
-        let (installed, leader) = (self.snapshots_installed_by(to), self.active_view());
+        let (installed, leader) = (self.snapshots_installed_by(to), self.describe_quorum());
         assert_eq!(leader.active_id, from);
         self.commit(3 * SNAPSHOT_COMMITS);
         self.start(to);
         eventually("a snapshot is installed", || {
             (self.snapshots_installed_by(to) > installed).then_some(())
         });
-        assert_eq!(self.active_view().epoch, leader.epoch, "only {from} can have sent it");
+        assert_eq!(self.describe_quorum().epoch, leader.epoch, "only {from} can have sent it");
         report(format!("  raft: {to} installed a snapshot from {from}"));
-        self.administer(self.new);
+        self.change_and_verify_metadata(self.new);
     }
 
     fn snapshots_installed_by(&self, controller: i32) -> usize {
-        let log = self.cluster.data().join(format!("controller-{controller}/server.log"));
+        let log = self.cluster.data_dir().join(format!("controller-{controller}/server.log"));
         std::fs::read_to_string(log).unwrap().matches(SNAPSHOT_INSTALLED).count()
     }
 
@@ -202,8 +202,9 @@ impl Operator<'_> {
     /// Starts a controller: `NEW` with the new release, and any other with the old one.
     fn start(&self, controller: i32) {
         let release = if controller == NEW { self.new } else { self.old };
-        let start = self.cluster.janus_of(release, &format!("start controller {controller}"));
-        start.variable("RUST_LOG", LOG_FILTER).success();
+        let start =
+            self.cluster.janus_of_release(release, &format!("start controller {controller}"));
+        start.env("RUST_LOG", LOG_FILTER).success();
         self.assert_runs(release, &format!("controller {controller}"));
         self.wait_until_healthy();
     }
@@ -212,7 +213,7 @@ impl Operator<'_> {
         let verb = if release == self.new { "upgrade" } else { "roll back" };
         for server in servers {
             self.load.mark_fault(&format!("{verb} {server}"));
-            self.cluster.janus_of(release, &format!("restart {server}")).success();
+            self.cluster.janus_of_release(release, &format!("restart {server}")).success();
             self.assert_runs(release, server);
             self.wait_until_healthy();
         }
@@ -230,7 +231,7 @@ impl Operator<'_> {
     fn elect(&self, controller: i32) {
         self.load.mark_fault(&format!("elect controller {controller}"));
         eventually("the controller is active", || {
-            let view = self.active_view();
+            let view = self.describe_quorum();
             if view.active_id != controller {
                 self.request_transfer(&view, controller);
             }
@@ -240,8 +241,8 @@ impl Operator<'_> {
     }
 
     /// The quorum as the active controller describes it.
-    fn active_view(&self) -> DescribeQuorumReply {
-        let (local, runtime) = (self.local(), Runtime::new().unwrap());
+    fn describe_quorum(&self) -> DescribeQuorumReply {
+        let (local, runtime) = (self.local_cluster(), Runtime::new().unwrap());
         eventually("a controller is active", || {
             let view = runtime.block_on(local.describe_quorum()).unwrap().view;
             view.filter(|view| view.active_id == view.answered_by)
@@ -251,7 +252,7 @@ impl Operator<'_> {
     /// Returns whether the active controller of `view` gave up its leadership.
     fn request_transfer(&self, view: &DescribeQuorumReply, to_id: i32) -> bool {
         let active = view.members.iter().find(|it| it.id == view.active_id).unwrap();
-        let credentials = self.local().credentials(&view.cluster_id).unwrap();
+        let credentials = self.local_cluster().credentials(&view.cluster_id).unwrap();
         let request = TransferLeadershipRequest { cluster_id: view.cluster_id.clone(), to_id };
         let reply = Runtime::new().unwrap().block_on(async {
             let mut client = connect(&active.endpoint, CONNECT_TIMEOUT, credentials).await.ok()?;
@@ -260,8 +261,8 @@ impl Operator<'_> {
         reply.is_some_and(|reply| reply.get_ref().not_active.is_none())
     }
 
-    fn local(&self) -> LocalCluster {
-        LocalCluster::new(&self.cluster.data(), self.new.into()).unwrap()
+    fn local_cluster(&self) -> LocalCluster {
+        LocalCluster::new(&self.cluster.data_dir(), self.new.into()).unwrap()
     }
 
     fn is_raft(&self) -> bool {
@@ -277,14 +278,14 @@ impl Operator<'_> {
 
     /// Changes metadata with the `janus` binary in `release`, and verifies that all controllers
     /// have identical metadata.
-    fn administer(&self, release: &Path) {
+    fn change_and_verify_metadata(&self, release: &Path) {
         for words in [
             "topics create scratch --partitions 20",
             "config set topic scratch retention.ms=1000000",
             "topics delete scratch --yes",
             "metadata verify",
         ] {
-            self.cluster.janus_of(release, words).success();
+            self.cluster.janus_of_release(release, words).success();
             self.cluster.wait_for_metadata();
         }
     }
@@ -298,6 +299,6 @@ impl Operator<'_> {
 
     fn wait_until_healthy(&self) {
         self.cluster.wait_until_in_sync();
-        wait_until_it_flows(self.load);
+        wait_for_acknowledgements(self.load);
     }
 }

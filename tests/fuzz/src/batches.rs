@@ -30,7 +30,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
 }
 
 pub(crate) fn parse(input: &[u8]) -> Option<()> {
-    LegacyHeader::parse(input).map(|header| header.matches(input));
+    LegacyHeader::parse(input).map(|header| header.crc_matches(input));
     for (range, header) in records::batches(input).map_while(Result::ok) {
         header.check_crc(&input[range]).ok();
     }

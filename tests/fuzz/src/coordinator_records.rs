@@ -6,7 +6,7 @@ use kafka::Data;
 use kafka::messages::transaction_log::PartitionsSchema;
 use kafka::messages::{TransactionLogKey, TransactionLogValue};
 
-use crate::shard::{Running, TOPIC};
+use crate::shard::{ShardHarness, TOPIC};
 use crate::{framing, groups};
 
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
@@ -53,7 +53,7 @@ pub(crate) fn parse(input: &[u8]) -> Option<()> {
         queue_timeout_ms: 100,
         state_bytes_max: 1 << 20,
     };
-    let transactions = Running::<transaction_state::Coordinator>::load(config, &log, |_| None)
-        .map(Running::finish);
-    groups::load(&log).map(Running::finish).or(transactions).map(drop)
+    let transactions = ShardHarness::<transaction_state::Coordinator>::load(config, &log, |_| None)
+        .map(ShardHarness::finish);
+    groups::load(&log).map(ShardHarness::finish).or(transactions).map(drop)
 }

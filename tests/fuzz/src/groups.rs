@@ -12,18 +12,18 @@ use uuid::Uuid;
 
 use crate::framing;
 use crate::requests::frame;
-use crate::shard::{Running, TOPIC, cluster};
+use crate::shard::{ShardHarness, TOPIC, cluster};
 
 const REQUESTS_MAX: usize = 32;
 
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
-    let requests = migration();
+    let requests = migration_requests();
     (1..=requests.len()).map(|count| framing::join(&requests[..count])).collect()
 }
 
 /// Returns the requests of a protocol migration, as a fuzzing seed: a classic member commits an
 /// offset, then a KIP-848 member joins and leaves.
-fn migration() -> Vec<Vec<u8>> {
+fn migration_requests() -> Vec<Vec<u8>> {
     let (group_id, member_id) = (|| Str::from("g"), || Str::from(format!("c-{}", Uuid::nil())));
     let subscription =
         ConsumerProtocolSubscription { topics: vec![TOPIC.into()], ..Default::default() };
@@ -108,19 +108,19 @@ pub(crate) fn parse(input: &[u8]) -> Option<()> {
     Some(())
 }
 
-pub(crate) fn load(log: &[Record]) -> Option<Running<Coordinator>> {
-    Running::<Coordinator>::load(Config::kafka(), log, |job| Some(job.run()))
+pub(crate) fn load(log: &[Record]) -> Option<ShardHarness<Coordinator>> {
+    ShardHarness::<Coordinator>::load(Config::kafka_defaults(), log, |job| Some(job.run()))
 }
 
 /// Runs the input's requests on a new group coordinator. Returns it and the number of requests.
-pub(crate) fn serve(input: &[u8]) -> Option<(Running<Coordinator>, usize)> {
+pub(crate) fn serve(input: &[u8]) -> Option<(ShardHarness<Coordinator>, usize)> {
     let frames = (0..).zip(framing::split(input)).take(REQUESTS_MAX);
     let requests: Vec<Request> = frames
         .map(|(index, frame)| decode(frame, Uuid::from_u128(index)))
         .collect::<Option<_>>()?;
     let (mut running, count) = (load(&[])?, requests.len());
     for (token, request) in (0..).map(ReplyToken).zip(requests) {
-        running.step(|shard, moment| shard.handle(token, request, moment));
+        running.step(|shard, event_context| shard.handle(token, request, event_context));
         running.advance(3_000);
     }
     Some((running, count))

@@ -27,7 +27,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
 }
 
 pub(crate) fn parse(input: &[u8]) -> Option<()> {
-    Replay::default().segment(0, input).ok();
+    Replay::default().apply_segment(0, input).ok();
 
     let parts = split(input);
     let [count, offset] = *parts[0].first_chunk()?;
@@ -39,7 +39,7 @@ pub(crate) fn parse(input: &[u8]) -> Option<()> {
         _ => Replay::from_snapshot(LogEnd { epoch: 0, offset: offset.into() }, &*snapshot.concat())
             .ok()?,
     };
-    replay.segment(0, &*segment.concat()).ok()?;
+    replay.apply_segment(0, &*segment.concat()).ok()?;
     let kafka = replay.finish().ok()?;
 
     let adopted = AdoptedMetadata::new("5L6g3nShT-eMCtK--X86sw".into(), kafka.end, &kafka.image);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use config::{Listeners, Settings, Usage};
+use config::{Listeners, Settings, Support};
 
 const SYNTAX: &str = "# A comment\r\n! Another\nnode.id : 1\nlog.dirs /a,\\\n  /\\u00e4\\t\n";
 const LISTENERS: &str = "node.id=1\nlisteners=A://[::1]:9092,B://:9093\nadvertised.listeners=A://localhost:9092\n\
@@ -12,7 +12,7 @@ const LISTENERS: &str = "node.id=1\nlisteners=A://[::1]:9092,B://:9093\nadvertis
 /// Returns one seed input per config key, because random mutations would not find the names.
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let used =
-        config::server_keys().chain(config::topic_keys()).filter(|key| key.usage == Usage::Used);
+        config::server_keys().chain(config::topic_keys()).filter(|key| key.usage == Support::Used);
     let texts = used.map(|key| format!("{}={}\nnode.id=1", key.name, key.default.unwrap_or("1")));
     let valid = texts.filter(|text| parse(text.as_bytes()).is_some());
     valid.chain([SYNTAX.into(), LISTENERS.into()]).map(Vec::from).collect()
@@ -26,10 +26,10 @@ pub(crate) fn parse(input: &[u8]) -> Option<()> {
             let for_topic = config::validate_topic_configs(&Settings::default(), &values).ok();
             config::validate_broker_config(key, value, true).ok().or(for_topic)
         });
-    file(&text).or(dynamic)
+    parse_server_properties(&text).or(dynamic)
 }
 
-fn file(text: &str) -> Option<()> {
+fn parse_server_properties(text: &str) -> Option<()> {
     let settings = Settings::from_text(text, "server.properties", &[])
         .map_err(|errors| errors.to_string())
         .ok()?;

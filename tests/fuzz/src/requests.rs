@@ -32,9 +32,9 @@ pub(crate) fn parse(input: &[u8]) -> Option<()> {
     macro_rules! dispatch {
         ($($request:ident $response:ident;)*) => {
             match api_key.code() {
-                $($request::API_KEY => both::<$request>(body, api_version),)*
-                _ if api_key == ApiKey::JanusStrays => both::<StraysRequest>(body, api_version),
-                _ if api_key == ApiKey::JanusEvents => both::<kafka::events::EventsRequest>(body, api_version),
+                $($request::API_KEY => round_trip_request_and_response::<$request>(body, api_version),)*
+                _ if api_key == ApiKey::JanusStrays => round_trip_request_and_response::<StraysRequest>(body, api_version),
+                _ if api_key == ApiKey::JanusEvents => round_trip_request_and_response::<kafka::events::EventsRequest>(body, api_version),
                 _ => None,
             }
         };
@@ -42,7 +42,7 @@ pub(crate) fn parse(input: &[u8]) -> Option<()> {
     kafka::with_every_api!(dispatch)
 }
 
-fn both<R: Request>(body: Bytes, version: i16) -> Option<()> {
+fn round_trip_request_and_response<R: Request>(body: Bytes, version: i16) -> Option<()> {
     round_trip(recode::<R::Response>, body.clone(), version);
     round_trip(recode::<R>, body, version)
 }

@@ -25,20 +25,23 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         ]),
         b"n,a=a=2Cb=3D,n=a=2Cb=3D,r=abc".into(),
         framing::join(&[format!("r={NONCE}x,s=c2FsdA==,i=4096"), format!("v={proof}")]),
-        bearer(CLAIMS.as_bytes()).into(),
+        bearer_token(CLAIMS.as_bytes()).into(),
         CLAIMS.into(),
     ]
 }
 
 pub(crate) fn parse(input: &[u8]) -> Option<()> {
     let messages = framing::split(input);
-    let results = Mechanism::ALL.map(|mechanism| server(mechanism, &messages));
-    let others = [server(Mechanism::OAuthBearer, &[bearer(input).into()]), scram_client(&messages)];
+    let results = Mechanism::ALL.map(|mechanism| run_server_exchange(mechanism, &messages));
+    let others = [
+        run_server_exchange(Mechanism::OAuthBearer, &[bearer_token(input).into()]),
+        scram_client(&messages),
+    ];
     results.into_iter().chain(others).flatten().next()
 }
 
 /// Feeds `messages` to the server side of a SASL exchange. Returns `None` if it rejects the first.
-fn server(mechanism: Mechanism, messages: &[Bytes]) -> Option<()> {
+fn run_server_exchange(mechanism: Mechanism, messages: &[Bytes]) -> Option<()> {
     let settings = properties([("janus.sasl.oauthbearer.allow.unsigned", "true")]);
     let mut exchange = Verifier::new(mechanism, &settings, &properties([("user_alice", "secret")]))
         .unwrap()
@@ -85,7 +88,7 @@ fn with_nonce(message: &[u8], previous: &[u8]) -> Vec<u8> {
         .map_or_else(|_| message.into(), |text| text.replacen(NONCE, nonce, 1).into())
 }
 
-fn bearer(claims: &[u8]) -> String {
+fn bearer_token(claims: &[u8]) -> String {
     let [header, claims] =
         [br#"{"alg":"none"}"#, claims].map(|it| BASE64_URL_SAFE_NO_PAD.encode(it));
     format!("n,,\x01auth=Bearer {header}.{claims}.\x01\x01")

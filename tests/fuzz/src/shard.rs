@@ -3,7 +3,9 @@
 
 use std::collections::VecDeque;
 
-use coordinator_state::{EffectsOf, FixedCluster, Moment, Record, Replayed, Shard, Topic};
+use coordinator_state::{
+    EffectsOf, EventContext, FixedCluster, Record, ReplayedRecord, Shard, Topic,
+};
 use uuid::Uuid;
 
 pub(crate) const TOPIC: &str = "orders";
@@ -16,27 +18,27 @@ pub(crate) fn cluster() -> FixedCluster {
     FixedCluster { topics, features, ..FixedCluster::default() }
 }
 
-pub(crate) struct Running<S: Shard> {
+pub(crate) struct ShardHarness<S: Shard> {
     shard: S,
     /// A second coordinator state machine, which replays the records that `shard` writes to check
     /// that they are readable.
     follower: S,
     /// Simulates the result of an outgoing call that the coordinator makes. Returns `None` if the
     /// call never finishes.
-    call: fn(S::Call) -> Option<S::Outcome>,
+    call: fn(S::Task) -> Option<S::TaskResult>,
     cluster: FixedCluster,
     now_ms: i64,
     pub(crate) written: Vec<Record>,
     replies: usize,
 }
 
-impl<S: Shard> Running<S> {
+impl<S: Shard> ShardHarness<S> {
     /// Loads a coordinator state machine by replaying its log. Returns `None` if a record is
     /// rejected.
     pub(crate) fn load(
         config: S::Config,
         log: &[Record],
-        call: fn(S::Call) -> Option<S::Outcome>,
+        call: fn(S::Task) -> Option<S::TaskResult>,
     ) -> Option<Self> {
         let (mut shard, follower) = (S::new(config.clone()), S::new(config));
         replay(&mut shard, log).ok()?;
@@ -49,24 +51,28 @@ impl<S: Shard> Running<S> {
             written: Vec::new(),
             replies: 0,
         };
-        running.step(S::loaded);
+        running.step(S::on_loaded);
         Some(running)
     }
 
-    pub(crate) fn step(&mut self, step: impl FnOnce(&mut S, &Moment<'_>) -> EffectsOf<S>) {
+    pub(crate) fn step(&mut self, step: impl FnOnce(&mut S, &EventContext<'_>) -> EffectsOf<S>) {
         let wall_ms = WALL_CLOCK_START_MS + self.now_ms;
-        let moment =
-            Moment { monotonic_ms: self.now_ms, wall_ms, leader_epoch: 0, cluster: &self.cluster };
-        let mut queue = VecDeque::from([step(&mut self.shard, &moment)]);
+        let event_context = EventContext {
+            monotonic_ms: self.now_ms,
+            wall_ms,
+            leader_epoch: 0,
+            cluster: &self.cluster,
+        };
+        let mut queue = VecDeque::from([step(&mut self.shard, &event_context)]);
         while let Some(effects) = queue.pop_front() {
             self.replies += effects.replies.len();
             for write in effects.writes {
                 replay(&mut self.follower, &write.records).unwrap();
                 self.written.extend(write.records);
-                queue.push_back(self.shard.written(write.id, Ok(()), &moment));
+                queue.push_back(self.shard.on_write_completed(write.id, Ok(()), &event_context));
             }
             for outcome in effects.calls.into_iter().filter_map(self.call) {
-                queue.push_back(self.shard.called(outcome, &moment));
+                queue.push_back(self.shard.on_task_completed(outcome, &event_context));
             }
         }
     }
@@ -87,6 +93,7 @@ impl<S: Shard> Running<S> {
 }
 
 fn replay<S: Shard>(shard: &mut S, log: &[Record]) -> Result<(), S::ReplayError> {
-    log.iter()
-        .try_for_each(|record| shard.replay(Replayed::plain(0, &record.key, record.value.as_ref())))
+    log.iter().try_for_each(|record| {
+        shard.replay(ReplayedRecord::non_transactional(0, &record.key, record.value.as_ref()))
+    })
 }

@@ -8,7 +8,7 @@ mod testcontainers;
 
 use std::time::Duration;
 
-use project::{Project, podman};
+use project::{ComposeProject, podman};
 use tests::{Program, eventually, report};
 
 const TOPIC: &str = "--topic orders";
@@ -18,14 +18,14 @@ const RECORDS: u32 = 1500;
 const PACE: Duration = Duration::from_millis(4);
 
 /// Checks that a three-broker cluster survives a container kill under load, and a full restart.
-fn survives(project: &Project, brokers: [&str; 3]) {
+fn assert_survives_kill_and_restart(project: &ComposeProject, brokers: [&str; 3]) {
     let [first, ..] = brokers;
     let create = "--create --if-not-exists --partitions 3 --replication-factor 3 \
                   --config min.insync.replicas=2 --config message.timestamp.type=LogAppendTime";
-    project.tool(first, "kafka-topics.sh", &format!("{create} {TOPIC}"));
+    project.run_tool(first, "kafka-topics.sh", &format!("{create} {TOPIC}"));
     let in_sync = |count: usize| {
         eventually("replicas in sync", || {
-            let said = project.tool(first, "kafka-topics.sh", &format!("--describe {TOPIC}"));
+            let said = project.run_tool(first, "kafka-topics.sh", &format!("--describe {TOPIC}"));
             let isr = |line: &str| line.split("Isr: ").nth(1).map(|isr| isr.split(',').count());
             let lines: Vec<usize> = said.lines().filter_map(isr).collect();
             (!lines.is_empty() && lines.iter().all(|it| *it == count)).then_some(())
@@ -34,7 +34,7 @@ fn survives(project: &Project, brokers: [&str; 3]) {
     in_sync(3);
 
     let victim = brokers[2];
-    let mut producer = project.producer(first, TOPIC);
+    let mut producer = project.start_producer(first, TOPIC);
     for number in 0..RECORDS {
         producer.write(format!("{number}\n").as_bytes());
         if number == RECORDS / 3 {
@@ -47,7 +47,7 @@ fn survives(project: &Project, brokers: [&str; 3]) {
     let read = || {
         let arguments =
             format!("{TOPIC} --from-beginning --timeout-ms 3000 --property print.timestamp=true");
-        let said = project.tool(first, "kafka-console-consumer.sh", &arguments);
+        let said = project.run_tool(first, "kafka-console-consumer.sh", &arguments);
         let pair = |line: &str| {
             let (time, value) = line.split_once('\t')?;
             Some((
@@ -77,46 +77,46 @@ fn survives(project: &Project, brokers: [&str; 3]) {
 }
 
 #[test]
-fn our_own_file_on_raft() {
-    let project = Project::up("raft", &["compose.yaml"]);
-    survives(&project, ["broker-1", "broker-2", "broker-3"]);
+fn janus_compose_file_works_in_raft_mode() {
+    let project = ComposeProject::up("raft", &["compose.yaml"]);
+    assert_survives_kill_and_restart(&project, ["broker-1", "broker-2", "broker-3"]);
 }
 
 #[test]
-fn our_own_file_on_zookeeper() {
-    let project = Project::up("zookeeper", &["compose.yaml", "zookeeper.yaml"]);
-    survives(&project, ["broker-1", "broker-2", "broker-3"]);
+fn janus_compose_file_works_in_zookeeper_mode() {
+    let project = ComposeProject::up("zookeeper", &["compose.yaml", "zookeeper.yaml"]);
+    assert_survives_kill_and_restart(&project, ["broker-1", "broker-2", "broker-3"]);
 }
 
 #[test]
-fn a_file_for_bitnamis_image() {
-    let project = Project::up("bitnami", &["examples/bitnami.yaml"]);
+fn bitnami_compose_file_works() {
+    let project = ComposeProject::up("bitnami", &["examples/bitnami.yaml"]);
     let job = project.container("make-topics");
     eventually("the job's end", || {
         let said = podman("logs").argument(&job).success();
         said.contains("Created topic orders.").then_some(())
     });
-    survives(&project, ["kafka-0", "kafka-1", "kafka-2"]);
+    assert_survives_kill_and_restart(&project, ["kafka-0", "kafka-1", "kafka-2"]);
 }
 
 #[test]
-fn a_file_for_confluents_image_on_zookeeper() {
-    let project = Project::up("confluent", &["examples/confluent-zookeeper.yaml"]);
-    survives(&project, ["kafka-1", "kafka-2", "kafka-3"]);
+fn confluent_compose_file_works_on_zookeeper() {
+    let project = ComposeProject::up("confluent", &["examples/confluent-zookeeper.yaml"]);
+    assert_survives_kill_and_restart(&project, ["kafka-1", "kafka-2", "kafka-3"]);
 }
 
 #[test]
-fn a_file_with_a_dynamic_quorum() {
-    let project = Project::up("dynamic", &["examples/dynamic-quorum.yaml"]);
-    survives(&project, ["kafka-1", "kafka-2", "kafka-3"]);
+fn compose_file_with_a_dynamic_quorum_works() {
+    let project = ComposeProject::up("dynamic", &["examples/dynamic-quorum.yaml"]);
+    assert_survives_kill_and_restart(&project, ["kafka-1", "kafka-2", "kafka-3"]);
 }
 
 #[test]
-fn a_file_for_apaches_image() {
-    let project = Project::up("apache", &["examples/apache.yaml"]);
-    let tool = |tool: &str, arguments: &str| project.tool("broker", tool, arguments);
+fn apache_compose_file_works() {
+    let project = ComposeProject::up("apache", &["examples/apache.yaml"]);
+    let tool = |tool: &str, arguments: &str| project.run_tool("broker", tool, arguments);
     tool("kafka-topics.sh", &format!("--create --partitions 1 --replication-factor 1 {TOPIC}"));
-    let mut producer = project.producer("broker", TOPIC);
+    let mut producer = project.start_producer("broker", TOPIC);
     producer.write(b"hello\n");
     assert!(producer.finish().0.success());
     let read = format!("{TOPIC} --from-beginning --max-messages 1 --group readers");
@@ -134,12 +134,12 @@ fn a_file_for_apaches_image() {
     );
 
     // Check that third-party clients work from outside the containers.
-    let listed = Program::new("kcat").words("-b localhost:29092 -L -t orders").success();
+    let listed = Program::new("kcat").split_args("-b localhost:29092 -L -t orders").success();
     assert!(listed.contains("topic \"orders\" with 1 partitions"), "{listed}");
 
     podman("kill").argument(project.container("broker")).success();
     podman("start").argument(project.container("broker")).success();
-    project.ready();
+    project.wait_until_ready();
     assert_eq!(
         tool("kafka-console-consumer.sh", &format!("{TOPIC} --from-beginning --max-messages 1")),
         "hello\n"
@@ -153,7 +153,7 @@ fn a_file_for_apaches_image() {
 }
 
 #[test]
-fn a_volume_of_kafka_is_refused_by_name() {
+fn a_volume_with_kafka_metadata_is_rejected_with_its_path() {
     let volume = tempfile::tempdir().unwrap();
     std::fs::create_dir_all(volume.path().join("data/__cluster_metadata-0")).unwrap();
     let refused = podman("run --rm --user 0 --volume")

@@ -3,19 +3,19 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use tests::{Background, Finished, Program, eventually, report};
+use tests::{BackgroundProcess, ProcessOutput, Program, eventually, report};
 
-pub(crate) struct Project {
+pub(crate) struct ComposeProject {
     name: &'static str,
     files: Vec<PathBuf>,
 }
 
 /// Builds a `podman` command with these whitespace-separated arguments.
 pub(crate) fn podman(words: &str) -> Program {
-    Program::new("podman").words(words)
+    Program::new("podman").split_args(words)
 }
 
-impl Project {
+impl ComposeProject {
     /// Starts these compose files of `deploy/docker`, and waits until the brokers respond.
     pub(crate) fn up(name: &'static str, files: &[&str]) -> Self {
         let folder = std::fs::canonicalize("../deploy/docker").unwrap();
@@ -25,7 +25,7 @@ impl Project {
         }
         let project = Self { name, files: files.iter().map(|file| folder.join(file)).collect() };
         project.compose("up --detach").success();
-        project.ready();
+        project.wait_until_ready();
         project
     }
 
@@ -40,35 +40,35 @@ impl Project {
     }
 
     /// Runs a Kafka tool in a service's container, as a health check does, and returns its stdout.
-    pub(crate) fn tool(&self, service: &str, tool: &str, arguments: &str) -> String {
+    pub(crate) fn run_tool(&self, service: &str, tool: &str, arguments: &str) -> String {
         self.exec(service, tool, arguments).success()
     }
 
     /// Starts a console producer in a service's container. Each line of its stdin becomes a record.
-    pub(crate) fn producer(&self, service: &str, arguments: &str) -> Background {
+    pub(crate) fn start_producer(&self, service: &str, arguments: &str) -> BackgroundProcess {
         self.exec(service, "kafka-console-producer.sh", arguments).start()
     }
 
     fn exec(&self, service: &str, tool: &str, arguments: &str) -> Program {
         let cluster = "--bootstrap-server localhost:9092";
         let program = podman("exec -i").argument(self.container(service)).argument(tool);
-        program.words(cluster).words(arguments)
+        program.split_args(cluster).split_args(arguments)
     }
 
     /// Stops every container gracefully and starts it again.
     pub(crate) fn restart(&self) {
         self.compose("stop").success();
         self.compose("start").success();
-        self.ready();
+        self.wait_until_ready();
     }
 
     /// Waits until the broker of every container responds.
-    pub(crate) fn ready(&self) {
+    pub(crate) fn wait_until_ready(&self) {
         for container in self.brokers() {
             eventually("a broker that answers", || {
                 let ask = podman("exec").argument(&container);
                 let asked = ask
-                    .words("kafka-broker-api-versions.sh --bootstrap-server localhost:9092")
+                    .split_args("kafka-broker-api-versions.sh --bootstrap-server localhost:9092")
                     .run();
                 asked.status.success().then_some(())
             });
@@ -82,16 +82,16 @@ impl Project {
         all.lines().filter(is_broker).map(str::to_owned).collect()
     }
 
-    fn compose(&self, words: &str) -> Finished {
-        let mut compose = Program::new("podman-compose").words("-p").argument(self.name);
+    fn compose(&self, words: &str) -> ProcessOutput {
+        let mut compose = Program::new("podman-compose").split_args("-p").argument(self.name);
         for file in &self.files {
             compose = compose.argument("-f").argument(file);
         }
-        compose.words(words).limit(Duration::from_secs(300)).run()
+        compose.split_args(words).timeout(Duration::from_secs(300)).run()
     }
 }
 
-impl Drop for Project {
+impl Drop for ComposeProject {
     fn drop(&mut self) {
         if std::thread::panicking() {
             for container in self.brokers() {

@@ -10,7 +10,7 @@ struct Container(String);
 impl Container {
     /// Starts a container. `run` is a `podman run` command without the image.
     fn start(run: Program) -> Self {
-        Self(run.words("--detach janus").success().trim().to_owned())
+        Self(run.split_args("--detach janus").success().trim().to_owned())
     }
 
     fn wait_for_log(&self, text: &str) -> String {
@@ -39,7 +39,7 @@ fn the_labels_name_the_version_and_build_that_the_programs_report() {
     let (version, build) = (label("version"), label("revision"));
     assert!(!["", "unknown"].contains(&&*build), "compile the programs with JANUS_BUILD set");
     for program in ["janus", "janus-broker", "janus-controller"] {
-        let reported = podman("run --rm janus").argument(program).words("--version").success();
+        let reported = podman("run --rm janus").argument(program).split_args("--version").success();
         assert!(reported.contains(&format!(" {version} (build {build},")), "{reported}");
     }
 }
@@ -77,9 +77,9 @@ fn a_jaas_entry_continues_over_backslashes() {
     assert!(log.contains(&format!("{variable}: a backslash")) && !log.contains("user_b"), "{log}");
     for (user, password) in [("a", "first"), ("b", "second")] {
         let kcat = Program::new("kcat")
-            .words("-L -b 127.0.0.1:29094 -X security.protocol=SASL_PLAINTEXT")
-            .words(&format!("-X sasl.mechanism=PLAIN -X sasl.username={user}"))
-            .words(&format!("-X sasl.password={password}"));
+            .split_args("-L -b 127.0.0.1:29094 -X security.protocol=SASL_PLAINTEXT")
+            .split_args(&format!("-X sasl.mechanism=PLAIN -X sasl.username={user}"))
+            .split_args(&format!("-X sasl.password={password}"));
         assert!(kcat.success().contains("broker 1 at 127.0.0.1:29094"));
     }
 }
@@ -95,7 +95,8 @@ fn kafka_storage_format_sets_the_cluster_id_and_rejects_an_unread_file() {
     );
     let output = podman("run --rm janus sh -c").argument(script).success();
     assert!(output.contains(&format!("Cluster ID: {id}\n")), "{output}");
-    let error = podman("run --rm janus").words(&format).words("/tmp/other").run().failure(2);
+    let error =
+        podman("run --rm janus").split_args(&format).split_args("/tmp/other").run().failure(2);
     assert!(error.contains("does not read /tmp/other"), "{error}");
 }
 
@@ -128,9 +129,9 @@ fn scram_users_come_from_the_start_script_and_from_the_variable() {
     assert!(!log.contains("hunter"), "{log}");
     for user in ["a", "b"] {
         let kcat = Program::new("kcat")
-            .words("-L -b 127.0.0.1:29095 -X security.protocol=SASL_PLAINTEXT")
-            .words(&format!("-X sasl.mechanism=SCRAM-SHA-256 -X sasl.username={user}"))
-            .words(&format!("-X sasl.password=hunter-{user}"));
+            .split_args("-L -b 127.0.0.1:29095 -X security.protocol=SASL_PLAINTEXT")
+            .split_args(&format!("-X sasl.mechanism=SCRAM-SHA-256 -X sasl.username={user}"))
+            .split_args(&format!("-X sasl.password=hunter-{user}"));
         assert!(kcat.success().contains("broker 1 at 127.0.0.1:29095"));
     }
 }

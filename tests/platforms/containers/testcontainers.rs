@@ -12,7 +12,7 @@ use crate::project::podman;
 
 const RAFT_INSTEAD: &str = "no ZooKeeper server, so the cluster uses raft mode";
 
-fn installed(path: &str) -> PathBuf {
+fn installed_path(path: &str) -> PathBuf {
     let default = || Path::new(env!("HOME")).join(".cache/janus/testcontainers");
     let home = std::env::var_os("TESTCONTAINERS_HOME").map_or_else(default, PathBuf::from);
     assert!(home.is_dir(), "{} is missing; run `make containers`", home.display());
@@ -20,7 +20,7 @@ fn installed(path: &str) -> PathBuf {
 }
 
 /// Runs a program of `modules`, and returns its output, which includes the container's log.
-fn exchange(name: &str, program: Program) -> String {
+fn run_module(name: &str, program: Program) -> String {
     let directory = tempfile::tempdir().unwrap();
     let socket = directory.path().join("podman.sock");
     let host = format!("unix://{}", socket.display());
@@ -28,14 +28,14 @@ fn exchange(name: &str, program: Program) -> String {
     eventually("Podman's socket", || UnixStream::connect(&socket).ok());
     let output = program
         .argument(name)
-        .variable("DOCKER_HOST", &host)
-        .variable("TESTCONTAINERS_HOST_OVERRIDE", "localhost")
+        .env("DOCKER_HOST", &host)
+        .env("TESTCONTAINERS_HOST_OVERRIDE", "localhost")
         // Set the connection mode explicitly. If these tests run in a container, Python's
         // Testcontainers would otherwise assume Docker-in-Docker.
-        .variable("TESTCONTAINERS_CONNECTION_MODE", "docker_host")
+        .env("TESTCONTAINERS_CONNECTION_MODE", "docker_host")
         // Disable the Testcontainers features that would pull an image.
-        .variable("TESTCONTAINERS_RYUK_DISABLED", "true")
-        .variable("TESTCONTAINERS_CHECKS_DISABLE", "true")
+        .env("TESTCONTAINERS_RYUK_DISABLED", "true")
+        .env("TESTCONTAINERS_CHECKS_DISABLE", "true")
         .success();
     assert!(output.contains(&format!("received {name}\n")), "{output}");
     for problem in ["Permission denied", "not found", "No such file", "error:", "ERROR"] {
@@ -46,48 +46,50 @@ fn exchange(name: &str, program: Program) -> String {
     output
 }
 
-fn java(module: &str) -> String {
-    let classes = std::env::join_paths([installed("classes"), installed("libs/*")]).unwrap();
-    let java = Program::new("java").words("-XX:TieredStopAtLevel=1 -cp").argument(classes);
-    exchange(&format!("java-{module}"), java.words("Exchange").words(module))
+fn run_java_module(module: &str) -> String {
+    let classes =
+        std::env::join_paths([installed_path("classes"), installed_path("libs/*")]).unwrap();
+    let java = Program::new("java").split_args("-XX:TieredStopAtLevel=1 -cp").argument(classes);
+    run_module(&format!("java-{module}"), java.split_args("Exchange").split_args(module))
 }
 
-fn python(module: &str) -> String {
-    let python = Program::new(installed("python/bin/python"));
-    let program = python.words("-B platforms/containers/modules/exchange.py").words(module);
-    exchange(&format!("python-{module}"), program)
+fn run_python_module(module: &str) -> String {
+    let python = Program::new(installed_path("python/bin/python"));
+    let program =
+        python.split_args("-B platforms/containers/modules/exchange.py").split_args(module);
+    run_module(&format!("python-{module}"), program)
 }
 
 #[test]
 fn java_kafka_container() {
-    java("apache");
+    run_java_module("apache");
 }
 
 #[test]
 fn java_confluent_kafka_container() {
-    java("confluent");
+    run_java_module("confluent");
 }
 
 #[test]
 fn java_deprecated_container_gets_raft_instead_of_zookeeper() {
-    let log = java("deprecated");
+    let log = run_java_module("deprecated");
     assert!(log.contains(RAFT_INSTEAD), "{log}");
 }
 
 #[test]
 fn go_module() {
-    exchange("go", Program::new(installed("exchange")));
+    run_module("go", Program::new(installed_path("exchange")));
 }
 
 #[test]
 fn python_with_kraft() {
     podman("tag janus janus:7.0.0").success();
-    let log = python("kraft");
+    let log = run_python_module("kraft");
     assert!(!log.contains(RAFT_INSTEAD), "{log}");
 }
 
 #[test]
 fn python_default_gets_raft_instead_of_zookeeper() {
-    let log = python("default");
+    let log = run_python_module("default");
     assert!(log.contains(RAFT_INSTEAD), "{log}");
 }

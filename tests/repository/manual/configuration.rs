@@ -1,7 +1,8 @@
 //! Generates the configuration pages from the table of keys.
 
 use config::{
-    Key, SERVER_SECTIONS, Scope, Type, Update, Usage, client_metrics_keys, group_keys, topic_keys,
+    Key, SERVER_SECTIONS, Scope, Support, Type, UpdateMode, client_metrics_keys, group_keys,
+    topic_keys,
 };
 use tests::manual::{assert_generated, table};
 
@@ -9,14 +10,14 @@ use tests::manual::{assert_generated, table};
 fn the_configuration_reference_is_current() {
     let columns = ["Key", "Type", "Default", "Valid values", "Scope", "Update mode", "Description"];
     let page = sections(columns, |key| {
-        (key.usage == Usage::Used).then(|| {
+        (key.usage == Support::Used).then(|| {
             [
                 format!("`{}`", key.name),
                 key.kind.to_string().to_lowercase(),
                 default(key),
                 key.check.to_string(),
                 scope(key).into(),
-                update(key),
+                update_mode(key),
                 key.doc.into(),
             ]
         })
@@ -28,10 +29,10 @@ fn the_configuration_reference_is_current() {
 fn the_ignored_keys_reference_is_current() {
     let page = sections(["Key", "Status", "Default", "Description"], |key| {
         let status = match key.usage {
-            Usage::Used => return None,
-            Usage::Unused => "no effect",
-            Usage::Refused => "**unsupported**",
-            Usage::Retired => "removed",
+            Support::Used => return None,
+            Support::Unused => "no effect",
+            Support::Refused => "**unsupported**",
+            Support::Retired => "removed",
         };
         Some([format!("`{}`", key.name), status.into(), default(key), key.doc.into()])
     });
@@ -74,11 +75,11 @@ fn scope(key: &Key) -> &'static str {
     }
 }
 
-fn update(key: &Key) -> String {
+fn update_mode(key: &Key) -> String {
     match (key.scope, key.update) {
         (Scope::Topic | Scope::Group | Scope::ClientMetrics, _) => "dynamic".into(),
-        (_, Update::ReadOnly) => "read-only".into(),
-        (_, Update::PerBroker) => "per-broker".into(),
-        (_, Update::ClusterWide) => "cluster-wide".into(),
+        (_, UpdateMode::ReadOnly) => "read-only".into(),
+        (_, UpdateMode::PerBroker) => "per-broker".into(),
+        (_, UpdateMode::ClusterWide) => "cluster-wide".into(),
     }
 }

@@ -2,14 +2,14 @@
 
 use std::path::Path;
 
-use config::{Role, Server, Settings};
+use config::{Role, ServerConfig, Settings};
 
 /// Loads a file as a server of this role would, with a temporary secret file.
 fn load(role: &str, file: &Path) -> Settings {
     let role = if role == "broker" { Role::Broker } else { Role::Controller };
     let secret = tempfile::NamedTempFile::new().unwrap();
     let overrides = [format!("janus.cluster.secret.file={}", secret.path().display())];
-    let server = Server::load(role, file, &overrides, std::iter::empty());
+    let server = ServerConfig::load(role, file, &overrides, std::iter::empty());
     let settings = server.unwrap_or_else(|error| panic!("{error}")).settings;
     assert!(settings.warnings().is_empty(), "{:?}", settings.warnings());
     settings
@@ -24,7 +24,7 @@ fn files_of_page(page: &str) -> Vec<String> {
 }
 
 #[test]
-fn the_smallest_configuration_is_understood() {
+fn the_minimal_configuration_is_valid() {
     let files = files_of_page("operations/single-node.md");
     let folder = tempfile::tempdir().unwrap();
     for (role, text) in ["controller", "broker"].into_iter().zip(&files) {

@@ -18,7 +18,7 @@ fn last_column(page: &str, heading: &str) -> Vec<String> {
 }
 
 #[test]
-fn every_failure_names_a_history_or_a_test() {
+fn every_documented_failure_names_a_scenario_or_a_test() {
     let tests = files(&root().join("tests/end-to-end"));
     let tests: String = tests.iter().map(|it| read_to_string(it).unwrap()).collect();
     for cell in last_column("docs/concepts/guarantees.md", "Checked by") {

@@ -10,7 +10,7 @@ use clap::ValueEnum;
 
 use crate::cluster::Mode;
 use crate::coverage::Coverage;
-use crate::history::{self, Family, History, generate};
+use crate::history::{self, FaultFamily, History, generate};
 use crate::phases;
 use crate::supervisor::{self, Limits};
 use crate::worker::{Job, Worker};
@@ -30,7 +30,7 @@ pub struct Campaign {
     matching: Option<String>,
     /// Generate every scenario from this family (a group of related faults).
     #[arg(long, global = true)]
-    pub family: Option<Family>,
+    pub family: Option<FaultFamily>,
     /// Total time limit, after which no new scenario starts. Unfinished seeds and mutants count as
     /// failures.
     #[arg(long, global = true, value_name = "SECONDS", default_value_t = 3 * 3600)]
@@ -87,14 +87,14 @@ impl RunResult {
         self.failure().and_then(|it| it.split(':').next()).unwrap_or("crash")
     }
 
-    pub fn headline(&self) -> String {
+    pub fn summary_line(&self) -> String {
         let failure = self.text.lines().find(|line| line.contains(": FAILED "));
         failure.or(self.text.lines().next()).unwrap_or_default().to_owned()
     }
 
     /// Turns the result into a failure if the second run of the same seed differs.
     fn compared_with(self, second: &Self, seed: u64) -> Self {
-        let (ours, theirs) = (self.trace(), second.trace());
+        let (ours, theirs) = (self.trace_hash(), second.trace_hash());
         if ours == theirs {
             return self;
         }
@@ -104,8 +104,8 @@ impl RunResult {
         Self { passed: false, text }
     }
 
-    /// The hash of the run's network traffic, parsed from the output of [`crate::story`].
-    fn trace(&self) -> &str {
+    /// The hash of the run's network traffic, parsed from the output of [`crate::shortest_trace`].
+    fn trace_hash(&self) -> &str {
         self.text.split(", ").find(|part| part.starts_with("trace ")).unwrap_or("no trace")
     }
 }
@@ -135,7 +135,7 @@ impl Campaign {
     /// Tests the analysis that splits a failover into phases: injects a delay into one phase at a
     /// time, in raft and ZooKeeper mode. Returns whether every delay was attributed to the right
     /// phase.
-    pub fn phases(&self) -> Result<bool, String> {
+    pub fn check_phase_attribution(&self) -> Result<bool, String> {
         let (mut worker, mut passed) = (Worker::start(self.limits)?, true);
         for (mode, phase) in [Mode::Raft, Mode::Zookeeper]
             .into_iter()
@@ -143,7 +143,7 @@ impl Campaign {
         {
             let name = format!("{mode:?}, {} ms in {phase:?}", phases::DELAY_MS);
             let [plain, delayed] = [0, phases::DELAY_MS].map(|delay_ms| {
-                let plant = Some(phases::Plant { phase, delay_ms });
+                let plant = Some(phases::DelayedFailover { phase, delay_ms });
                 let (_, output) = worker.run(&Job {
                     name: name.clone(),
                     history: phases::HISTORY.into(),
@@ -168,12 +168,12 @@ impl Campaign {
         let mut played = self.run(worker, &format!("seed {seed}"), &generate(seed, self.family))?;
         if !played.passed {
             let family = self.family.map(|it| format!(" --family {it}")).unwrap_or_default();
-            played.text += &self.reproduction(&format!("run {seed}{family}"));
+            played.text += &self.reproduction_command(&format!("run {seed}{family}"));
         }
         Ok(played)
     }
 
-    pub fn reproduction(&self, command: &str) -> String {
+    pub fn reproduction_command(&self, command: &str) -> String {
         format!("  reproduce: simulation {command} --mode {}\n", self.mode_name())
     }
 
@@ -183,7 +183,7 @@ impl Campaign {
 
     /// Calls `work` for each number, with one worker per job, until it returns false or an error.
     /// Returns false if the time budget ended first.
-    pub fn each(
+    pub fn run_in_parallel(
         &self,
         numbers: Range<u64>,
         work: impl Fn(&mut Worker, u64) -> Result<bool, String> + Sync,
@@ -220,14 +220,14 @@ impl Campaign {
 
     /// Runs the scenarios generated from a range of seeds, and saves those that fail. Returns
     /// whether all of them ran and passed.
-    pub fn seeds(&self, options: &Seeds) -> Result<bool, String> {
+    pub fn run_seeds(&self, options: &Seeds) -> Result<bool, String> {
         let resume = options.resume.as_deref();
         let text = resume.and_then(|file| std::fs::read_to_string(file).ok());
         let from = text.and_then(|it| it.trim().parse().ok()).unwrap_or(options.from);
         let seeds = from..from.saturating_add(options.count);
         let (done, failed) = (AtomicU64::new(0), Mutex::new(Vec::new()));
         let coverage = Mutex::new(Coverage::default());
-        let is_in_time = self.each(seeds.clone(), |worker, seed| {
+        let is_in_time = self.run_in_parallel(seeds.clone(), |worker, seed| {
             if self.skips(seed) {
                 return Ok(true);
             }
@@ -241,7 +241,7 @@ impl Campaign {
             if !played.passed {
                 print!("{}", played.text);
                 let file = options.keep.join(format!("{}-{seed}.txt", played.kind()));
-                let comment = vec![played.headline()];
+                let comment = vec![played.summary_line()];
                 write(&file, &History { comment, ..generate(seed, self.family) }.to_string())?;
                 println!("  saved: {}", file.display());
                 failed.push((played.kind().to_owned(), seed));

@@ -7,7 +7,7 @@ use std::fmt::{self, Display, Formatter};
 use clap::ValueEnum;
 use mutants::RecoveryPath;
 
-use crate::history::Family;
+use crate::history::FaultFamily;
 
 /// The prefix of the output line that lists the faults and recovery paths that a run covered.
 const LINE: &str = "  reached:";
@@ -20,9 +20,9 @@ const FAULTS: &str = "backup broken-disk clock corrupt corrupt-log cut damage de
 
 /// The faults and recovery code paths that one simulation run has exercised.
 #[derive(Default)]
-pub struct Reached(BTreeSet<String>);
+pub struct RunCoverage(BTreeSet<String>);
 
-impl Reached {
+impl RunCoverage {
     pub fn add(&mut self, name: &str) {
         self.0.insert(name.to_owned());
     }
@@ -30,7 +30,7 @@ impl Reached {
     /// Records that the run covered fault `name`, and its overlap with the active faults `others`.
     pub fn add_fault(&mut self, name: &str, others: impl Iterator<Item = String>) {
         self.add(name);
-        self.0.extend(others.filter(|other| other != name).map(|other| pair(name, &other)));
+        self.0.extend(others.filter(|other| other != name).map(|other| pair_name(name, &other)));
     }
 
     /// Adds the recovery code paths that the simulated servers have executed.
@@ -41,29 +41,29 @@ impl Reached {
     }
 }
 
-impl Display for Reached {
+impl Display for RunCoverage {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.write_str(LINE)?;
         self.0.iter().try_for_each(|name| write!(f, " {name}"))
     }
 }
 
-fn pair(one: &str, other: &str) -> String {
+fn pair_name(one: &str, other: &str) -> String {
     format!("{}+{}", one.min(other), one.max(other))
 }
 
 /// Returns a simulation run's output without the line that lists its coverage.
-pub fn without_reached(output: &str) -> String {
+pub fn without_coverage_line(output: &str) -> String {
     output.split_inclusive('\n').filter(|line| !line.starts_with(LINE)).collect()
 }
 
-fn reached(output: &str) -> impl Iterator<Item = &str> {
+fn covered_events(output: &str) -> impl Iterator<Item = &str> {
     output.lines().find_map(|line| line.strip_prefix(LINE)).unwrap_or_default().split_whitespace()
 }
 
 /// Whether a run's output lists one of the family's events.
-pub fn reaches(output: &str, family: Family) -> bool {
-    reached(output).any(|name| family.events().contains(&name))
+pub fn covers_family(output: &str, family: FaultFamily) -> bool {
+    covered_events(output).any(|name| family.coverage_events().contains(&name))
 }
 
 /// The number of runs that covered each fault family, fault or recovery path.
@@ -73,8 +73,11 @@ pub struct Coverage(BTreeMap<String, u64>);
 impl Coverage {
     /// Adds the coverage line in one run's output to the counts.
     pub fn add(&mut self, output: &str) {
-        let families = Family::value_variants().iter().filter(|it| reaches(output, **it));
-        for name in reached(output).map(str::to_owned).chain(families.map(Family::to_string)) {
+        let families =
+            FaultFamily::value_variants().iter().filter(|it| covers_family(output, **it));
+        for name in
+            covered_events(output).map(str::to_owned).chain(families.map(FaultFamily::to_string))
+        {
             *self.0.entry(name).or_default() += 1;
         }
     }
@@ -82,7 +85,7 @@ impl Coverage {
     /// Prints how many runs covered each fault family. With `is_required`, also prints the counts
     /// of faults and recovery paths, and returns false if any count is 0.
     pub fn report(&self, is_required: bool) -> bool {
-        let families = self.print("Families", Family::value_variants().iter());
+        let families = self.print("Families", FaultFamily::value_variants().iter());
         if !is_required {
             return true;
         }
@@ -114,14 +117,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_family_counts_once_per_history_in_which_its_events_happened() {
+    fn a_fault_family_counts_once_per_run_that_covers_it() {
         let mut coverage = Coverage::default();
         for (new, active) in [
             ("kill", ["power-cut", "power-cut-during"]),
             ("power-cut", ["kill", "kill"]),
             ("power-cut", ["cut", "freeze"]),
         ] {
-            let mut reached = Reached::default();
+            let mut reached = RunCoverage::default();
             reached.add_fault(new, active.map(str::to_owned).into_iter());
             coverage.add(&format!("seed 1: passed\n{reached}\n"));
         }

@@ -8,27 +8,26 @@ use mutants::Mutant;
 
 use crate::campaign::{Campaign, NO_PANIC, RunResult, write};
 use crate::cluster::Mode;
-use crate::history::{Expectation, Family, History, SCHEDULES, generate};
+use crate::history::{Expectation, FaultFamily, History, SCHEDULES, generate};
 use crate::worker::{Job, Worker};
 
 /// The metadata stores that exist in production, which excludes the simulation's in-memory store.
 const REAL_MODES: [Mode; 2] = [Mode::Raft, Mode::Zookeeper];
 
 #[derive(clap::Args)]
-pub struct Search {
+pub struct MutantSearch {
     /// Test only the mutant with this name.
     only: Option<String>,
     /// Fail if a mutant is not detected within this many seeds.
     #[arg(long, default_value_t = 4000)]
     within: u64,
-    /// Write the scenario that detects each mutant (a deliberate bug) to DIR/MUTANT.txt. A mutant
-    /// whose file exists is skipped.
+    /// Write the scenario that detects each mutant to DIR/MUTANT.txt. A mutant whose file exists is
+    /// skipped.
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
 }
 
-/// The effect of a mutant on one run.
-enum Effect {
+enum MutantEffect {
     Unnoticed,
     /// A check failed, and passes without the mutant.
     Detected(RunResult),
@@ -40,13 +39,13 @@ pub fn is_simulated(mutant: Mutant) -> bool {
     !mutants::FOUND_WITH_ZOOKEEPER.contains(&mutant)
 }
 
-fn effect(
+fn mutant_effect(
     worker: &mut Worker,
     name: &str,
     history: &History,
     mode: Mode,
     mutant: &str,
-) -> Result<Effect, String> {
+) -> Result<MutantEffect, String> {
     let mut run = |mutant: &str| {
         let (name, history, mutant) = (name.into(), history.to_string(), Some(mutant.into()));
         let (passed, text) = worker.run(&Job { name, history, mode, mutant, plant: None })?;
@@ -54,10 +53,10 @@ fn effect(
     };
     let mutated = run(mutant)?;
     if !mutated.is_violation() {
-        return Ok(Effect::Unnoticed);
+        return Ok(MutantEffect::Unnoticed);
     }
     let plain = run("")?;
-    Ok(if plain.passed { Effect::Detected(mutated) } else { Effect::Unrelated(plain) })
+    Ok(if plain.passed { MutantEffect::Detected(mutated) } else { MutantEffect::Unrelated(plain) })
 }
 
 /// Passes if `history` fails the check `kind` because of `mutant`, in either mode.
@@ -69,18 +68,18 @@ pub fn replay(
     kind: &str,
 ) -> Result<RunResult, String> {
     let mut text = String::new();
-    for history in history.schedules() {
+    for history in history.with_successive_seeds() {
         for mode in modes(history.seed) {
             let run = format!("{name} with seed {} in {mode:?} mode", history.seed);
-            match effect(worker, &run, &history, mode, mutant)? {
-                Effect::Unnoticed => {}
-                Effect::Unrelated(failed) => return Ok(failed),
-                Effect::Detected(found) if found.kind() == kind => {
+            match mutant_effect(worker, &run, &history, mode, mutant)? {
+                MutantEffect::Unnoticed => {}
+                MutantEffect::Unrelated(failed) => return Ok(failed),
+                MutantEffect::Detected(found) if found.kind() == kind => {
                     let failure = found.failure().unwrap_or_default();
                     let text = format!("{run}: detected as {failure}\n");
                     return Ok(RunResult { passed: true, text });
                 }
-                Effect::Detected(found) => {
+                MutantEffect::Detected(found) => {
                     text = format!("  another check fails: {}\n", found.kind())
                 }
             }
@@ -93,14 +92,14 @@ pub fn replay(
 }
 
 /// The failure that `mutant` causes in `history`, in the mode in which a search runs its seed.
-pub fn detected(
+pub fn detect_mutant(
     worker: &mut Worker,
     history: &History,
     mutant: &str,
 ) -> Result<Option<RunResult>, String> {
-    Ok(match effect(worker, "history", history, modes(history.seed)[0], mutant)? {
-        Effect::Detected(found) => Some(found),
-        Effect::Unnoticed | Effect::Unrelated(_) => None,
+    Ok(match mutant_effect(worker, "history", history, modes(history.seed)[0], mutant)? {
+        MutantEffect::Detected(found) => Some(found),
+        MutantEffect::Unnoticed | MutantEffect::Unrelated(_) => None,
     })
 }
 
@@ -111,7 +110,7 @@ fn modes(seed: u64) -> [Mode; 2] {
     modes
 }
 
-impl Search {
+impl MutantSearch {
     /// For each mutant, runs seeds until one detects it. Returns whether all were detected.
     pub fn run(&self, campaign: &Campaign) -> Result<bool, String> {
         let only = self.only.as_deref();
@@ -130,13 +129,13 @@ impl Search {
             if file.as_deref().is_some_and(Path::exists) {
                 continue;
             }
-            let family = campaign.family.or(Family::that_finds(*mutant));
+            let family = campaign.family.or(FaultFamily::for_mutant(*mutant));
             let source = family.map(|it| format!(" of family {it}")).unwrap_or_default();
             match self.find(campaign, name, family)? {
                 Some((seed, found)) => {
                     println!(
                         "{seed:>5} seeds{source}: {name}: {what}\n             {}",
-                        found.headline()
+                        found.summary_line()
                     );
                     let (mutant, kind) = ((*name).to_owned(), found.kind().to_owned());
                     let expectation = Some(Expectation::Detects { mutant, kind });
@@ -158,23 +157,23 @@ impl Search {
         &self,
         campaign: &Campaign,
         mutant: &str,
-        family: Option<Family>,
+        family: Option<FaultFamily>,
     ) -> Result<Option<(u64, RunResult)>, String> {
         let (found, unrelated) = (Mutex::new(Vec::new()), AtomicUsize::new(0));
-        campaign.each(1..self.within.saturating_add(1), |worker, seed| {
+        campaign.run_in_parallel(1..self.within.saturating_add(1), |worker, seed| {
             if campaign.skips(seed) {
                 return Ok(true);
             }
             let (name, history) = (format!("seed {seed}"), generate(seed, family));
-            match effect(worker, &name, &history, modes(history.seed)[0], mutant)? {
-                Effect::Unnoticed => Ok(true),
-                Effect::Unrelated(_) => {
+            match mutant_effect(worker, &name, &history, modes(history.seed)[0], mutant)? {
+                MutantEffect::Unnoticed => Ok(true),
+                MutantEffect::Unrelated(_) => {
                     let count = unrelated.fetch_add(1, Relaxed) + 1;
                     let error =
                         format!("{count} seeds fail without a mutant; run `simulation seeds`");
                     if count < campaign.max_failures { Ok(true) } else { Err(error) }
                 }
-                Effect::Detected(result) => {
+                MutantEffect::Detected(result) => {
                     locks::strict::lock(&found).push((seed, result));
                     Ok(false)
                 }

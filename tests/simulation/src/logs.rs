@@ -18,8 +18,8 @@ use tracing_subscriber::util::SubscriberInitExt;
 use crate::system_calls;
 
 /// The log target under which a broker reports why it ended a controller session. An ERROR line
-/// there means that it received inconsistent metadata. The mutant (deliberate bug)
-/// `share-every-difference` verifies that the simulation detects such lines.
+/// there means that it received inconsistent metadata. The mutant `share-every-difference` verifies
+/// that the simulation detects such lines.
 const FOLLOWS_CONTROLLER: &str = "janus_broker::control::session";
 
 /// The log target under which a broker reports a follower that halted (stopped replicating) instead
@@ -30,17 +30,17 @@ static WRONG_METADATA: Mutex<Option<String>> = Mutex::new(None);
 static HALTED: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 /// Sets up logging for this process. `JANUS_LOG` selects the printed lines, and does not affect
-/// [`wrong_metadata`].
-pub fn begin() {
+/// [`first_metadata_error`].
+pub fn init() {
     let printed = tracing_subscriber::fmt::layer()
         .with_writer(io::stderr)
         .with_ansi(false)
-        .with_timer(Clock)
+        .with_timer(SimulatedTimeFormat)
         .with_filter(
             EnvFilter::try_from_env("JANUS_LOG").unwrap_or_else(|_| EnvFilter::new("off")),
         );
     let errors = [FOLLOWS_CONTROLLER, HALTS].map(|target| (target, Level::ERROR));
-    let heard = Listener.with_filter(Targets::from_iter(errors));
+    let heard = CaptureLayer.with_filter(Targets::from_iter(errors));
     tracing_subscriber::registry().with(printed).with(heard).init();
 }
 
@@ -55,22 +55,22 @@ pub fn expect_raft_assertions() {
 }
 
 /// The first error that a broker logged about inconsistent metadata from a controller.
-pub fn wrong_metadata() -> Option<String> {
+pub fn first_metadata_error() -> Option<String> {
     locks::strict::lock(&WRONG_METADATA).clone()
 }
 
 /// The partitions, as `TOPIC-INDEX`, for which a broker has logged since the last call that a
 /// follower stopped replicating to keep committed records.
-pub fn take_halted() -> Vec<String> {
+pub fn take_halted_partitions() -> Vec<String> {
     std::mem::take(&mut locks::strict::lock(&HALTED))
 }
 
-/// Captures the log lines for [`wrong_metadata`] and [`take_halted`].
-struct Listener;
+/// Captures the log lines for [`first_metadata_error`] and [`take_halted_partitions`].
+struct CaptureLayer;
 
-impl<S: Subscriber> Layer<S> for Listener {
+impl<S: Subscriber> Layer<S> for CaptureLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let mut said = Message(String::new());
+        let mut said = MessageVisitor(String::new());
         event.record(&mut said);
         if event.metadata().target() == HALTS {
             let partition = said.0.split_once(": stopped replicating").map(|it| it.0.to_owned());
@@ -81,9 +81,9 @@ impl<S: Subscriber> Layer<S> for Listener {
     }
 }
 
-struct Message(String);
+struct MessageVisitor(String);
 
-impl Visit for Message {
+impl Visit for MessageVisitor {
     fn record_debug(&mut self, _: &Field, value: &dyn fmt::Debug) {
         write!(self.0, "{value:?}").expect("a string takes everything");
     }
@@ -91,9 +91,9 @@ impl Visit for Message {
 
 /// Prefixes each log line with the simulated time and the node id. Unlike a server's clock reads,
 /// this never advances the clock, so logging cannot change an execution.
-struct Clock;
+struct SimulatedTimeFormat;
 
-impl FormatTime for Clock {
+impl FormatTime for SimulatedTimeFormat {
     fn format_time(&self, to: &mut Writer<'_>) -> fmt::Result {
         let told = system_calls::kernel(|it| (it.elapsed() / 1000, it.current + 1));
         let (microseconds, node) = told.unwrap_or_default();

@@ -7,13 +7,13 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use critical_path::{Outage, Path, Phase, Recorded, Server};
+use critical_path::{Outage, Path, Phase, RecordedEvent, Server};
 use recorder::{Cursor, Event, PartitionId, Scope};
 use serde::{Deserialize, Serialize};
 
 use crate::client::{Client, Probe};
 use crate::cluster::{Cluster, Mode, id_of};
-use crate::history::{History, Producer};
+use crate::history::{History, ProducerKind};
 use crate::judge::now;
 use crate::kernel::{MILLISECOND, NodeId, SECOND, Time};
 use crate::system_calls::kernel;
@@ -37,7 +37,7 @@ const WAIT_MAX: Time = 30 * SECOND;
 
 /// A leader failover with a delay injected into one phase. The delay may be 0.
 #[derive(Clone, Copy, Serialize, Deserialize)]
-pub struct Plant {
+pub struct DelayedFailover {
     pub phase: Phase,
     pub delay_ms: u64,
 }
@@ -45,13 +45,14 @@ pub struct Plant {
 struct Failover {
     cluster: Cluster,
     cursor: Cursor,
-    events: Vec<Recorded>,
+    events: Vec<RecordedEvent>,
 }
 
 /// Compares a failover with and without an injected delay. Returns whether only `planted`, the
 /// delayed phase, took longer, and a description of each phase's change.
 pub fn compare(planted: Phase, plain: &Path, delayed: &Path) -> (bool, String) {
-    let growth = Phase::ALL.map(|it| (it, (delayed.us(it) as i64 - plain.us(it) as i64) / 1000));
+    let growth =
+        Phase::ALL.map(|it| (it, (delayed.phase_us(it) as i64 - plain.phase_us(it) as i64) / 1000));
     let is_expected = |(phase, ms): &(Phase, i64)| match *phase == planted {
         true => ms.abs_diff(DELAY_MS as i64) <= TOLERANCE_MS,
         false => *ms <= TOLERANCE_MS as i64,
@@ -61,7 +62,7 @@ pub fn compare(planted: Phase, plain: &Path, delayed: &Path) -> (bool, String) {
     (growth.iter().all(is_expected), changed.collect::<Vec<_>>().join(", "))
 }
 
-impl Plant {
+impl DelayedFailover {
     /// Kills the partition's leader, and returns the producer's outage split into failover phases.
     pub fn run(self, history: &History, mode: Mode) -> Path {
         let cluster = Cluster::new(history, "".as_ref(), mode);
@@ -69,7 +70,7 @@ impl Plant {
         run.cluster.start_all();
         run.wait(5 * SECOND);
         let probe = run.start_producer(history);
-        run.until(|_| probe.acknowledged.borrow().len() > 100);
+        run.wait_until(|_| probe.acknowledged.borrow().len() > 100);
         let (active, layout) = (run.last_elected(), run.cluster.layout.clone());
         let standbys: Vec<NodeId> = layout.controller_nodes().filter(|it| *it != active).collect();
         // The nodes that `controller` needs for a metadata commit: ZooKeeper servers or raft peers.
@@ -91,7 +92,7 @@ impl Plant {
             }
             Phase::Load => {
                 run.cluster.kill(active);
-                run.until(|events| {
+                run.wait_until(|events| {
                     events.iter().any(|it| matches!(it.event, Event::Elected { .. }))
                 });
                 run.freeze(&store(run.last_elected()), delay);
@@ -101,7 +102,7 @@ impl Plant {
             Phase::Downtime => run.restart(FOLLOWERS[1], SECOND + delay),
             Phase::IsrRecovery => {
                 run.restart(FOLLOWERS[1], SECOND);
-                run.until(|events| {
+                run.wait_until(|events| {
                     events.iter().any(|it| matches!(it.event, Event::LogsRecovered { .. }))
                 });
                 // Freeze the new leader, so that the restarted follower's fetches are delayed.
@@ -109,10 +110,14 @@ impl Plant {
             }
             _ => probe.backoff.set(Duration::from_nanos(delay)),
         }
-        run.until(|_| probe.acknowledged.borrow().len() > acknowledged);
+        run.wait_until(|_| probe.acknowledged.borrow().len() > acknowledged);
         let to_us = probe.acknowledged.borrow()[acknowledged] / 1000;
         let outage = Outage { fault_us: fault / 1000, from_us: fault / 1000, to_us };
-        critical_path::of_writes(&run.events, &PartitionId { topic: "t".into(), index: 0 }, outage)
+        critical_path::explain_write_outage(
+            &run.events,
+            &PartitionId { topic: "t".into(), index: 0 },
+            outage,
+        )
     }
 }
 
@@ -123,7 +128,7 @@ impl Failover {
             (self.cluster.bootstrap(), self.cluster.metadata.clone(), probe.clone());
         let history = Rc::new(history.clone());
         let mut client =
-            Client::new(1, Producer::Once, brokers, history, Rc::default(), metadata, None);
+            Client::new(1, ProducerKind::Once, brokers, history, Rc::default(), metadata, None);
         self.cluster.world.start(self.cluster.layout.client_node(), async move {
             client.produce_continuously("t", &shared).await
         });
@@ -155,14 +160,14 @@ impl Failover {
         self.run(time, |_| false);
     }
 
-    fn until(&mut self, done: impl Fn(&[Recorded]) -> bool) {
+    fn wait_until(&mut self, done: impl Fn(&[RecordedEvent]) -> bool) {
         assert!(self.run(WAIT_MAX, done), "the cluster made no progress");
     }
 
     /// Runs the cluster until `done` returns true or `time` elapses, and collects the recorded
     /// events. All simulated servers share one event recorder, so it is read each time a process
     /// yields.
-    fn run(&mut self, time: Time, done: impl Fn(&[Recorded]) -> bool) -> bool {
+    fn run(&mut self, time: Time, done: impl Fn(&[RecordedEvent]) -> bool) -> bool {
         let brokers = self.cluster.layout.broker_nodes();
         self.cluster.world.run_until(time, || {
             let node = kernel(|it| it.current).unwrap_or_default();
@@ -170,7 +175,7 @@ impl Failover {
             let (page, at_us, server) =
                 (recorder::read(self.cursor, &Scope::ALL), now() / 1000, server(id_of(node)));
             self.cursor = page.next;
-            self.events.extend(page.events.into_iter().map(|it| Recorded {
+            self.events.extend(page.events.into_iter().map(|it| RecordedEvent {
                 at_us,
                 server,
                 event: it.event,

@@ -10,13 +10,15 @@ use futures::future::join_all;
 
 use crate::client::Client;
 use crate::cluster::{Backup, Cluster, IsrRemoval, Mode, has_slow_ensemble};
-use crate::coverage::Reached;
-use crate::faults::Faults;
-use crate::history::{FaultKind, History, Kind, Machine, Operation, Partition, Producer, Step};
+use crate::coverage::RunCoverage;
+use crate::faults::FaultInjector;
+use crate::history::{
+    FaultKind, History, Machine, MachineRole, Operation, Partition, ProducerKind, Step,
+};
 use crate::judge::{
-    self, Event, Evidence, LAST_READER, OPERATOR, Violation, WAIT_TIMEOUT, check_compacted,
-    check_deletions, check_directories, check_evidence, check_last_copies, check_replicas,
-    check_transactions, check_users, now,
+    self, CheckerEvidence, Event, LAST_READER, OPERATOR, Violation, WAIT_TIMEOUT,
+    check_committed_records_on_disk, check_compacted, check_deletions, check_directories,
+    check_evidence, check_replicas, check_transactions, check_users, now,
 };
 use crate::kernel::{MILLISECOND, SECOND, Time};
 use crate::logs;
@@ -52,21 +54,21 @@ pub struct Outcome {
     pub recovery_ms: u64,
     /// A hash of all events, equal for two identical executions.
     pub trace: u64,
-    pub reached: Reached,
+    pub reached: RunCoverage,
 }
 
 /// Runs one simulation scenario. Call it at most once per process, on a dedicated thread.
-pub fn play(history: &History, mode: Mode) -> Outcome {
+pub fn run_scenario(history: &History, mode: Mode) -> Outcome {
     let cluster = Cluster::new(history, Path::new(""), mode);
-    let mut play = Play {
+    let mut play = ScenarioRun {
         history: Rc::new(history.clone()),
         cluster,
         evidence: Rc::default(),
-        faults: Faults::default(),
+        faults: FaultInjector::default(),
         recovery: 0,
     };
     play.run();
-    check_last_copies(history, &play.cluster, &mut play.evidence.borrow_mut());
+    check_committed_records_on_disk(history, &play.cluster, &mut play.evidence.borrow_mut());
     let evidence = play.evidence.take();
     let (packets, trace) = kernel(|it| (it.delivered, it.trace)).unwrap_or_default();
     Outcome {
@@ -81,38 +83,38 @@ pub fn play(history: &History, mode: Mode) -> Outcome {
     }
 }
 
-struct Play {
+struct ScenarioRun {
     history: Rc<History>,
     cluster: Cluster,
-    evidence: Rc<RefCell<Evidence>>,
-    faults: Faults,
+    evidence: Rc<RefCell<CheckerEvidence>>,
+    faults: FaultInjector,
     /// The longest time so far that the cluster took to become healthy after its faults ended.
     recovery: Time,
 }
 
-impl Play {
+impl ScenarioRun {
     fn run(&mut self) {
         let foreign = self.history.needs_foreign_cluster().then(|| self.run_foreign_cluster());
         self.cluster.start_all();
-        if !self.becomes_whole(START_MAX) {
-            return self.object("start", "the cluster did not start");
+        if !self.becomes_healthy(START_MAX) {
+            return self.report_violation("start", "the cluster did not start");
         }
         let (began, finished) = self.start_clients();
         if !self.cluster.world.run_until(START_MAX, || began.get().is_some()) {
-            return self.object("start", "topics cannot be created");
+            return self.report_violation("start", "topics cannot be created");
         }
-        self.faults = Faults::new(&self.history, began.get().unwrap_or_default(), foreign);
-        self.go_through(&finished);
+        self.faults = FaultInjector::new(&self.history, began.get().unwrap_or_default(), foreign);
+        self.run_to_completion(&finished);
         // Check once more for data loss that the durability guarantee does not cover: the clients'
         // last step may have been a reassignment that removed a batch's only intact replica.
-        self.faults.review_losses(&self.cluster, &mut self.evidence.borrow_mut());
-        if self.is_broken() {
+        self.faults.handle_excessive_losses(&self.cluster, &mut self.evidence.borrow_mut());
+        if self.has_violation() {
             return;
         }
-        self.evidence.borrow_mut().end_exposure(&self.cluster.metadata.image());
+        self.evidence.borrow_mut().resume_durability_checks(&self.cluster.metadata.image());
         self.evidence.borrow_mut().damaged.extend(self.faults.corrupt_brokers());
-        self.read_everything();
-        if self.is_broken() {
+        self.read_all_partitions();
+        if self.has_violation() {
             return;
         }
         let (image, evidence) = (self.cluster.metadata.image(), &mut self.evidence.borrow_mut());
@@ -128,29 +130,32 @@ impl Play {
     /// its disks.
     fn run_foreign_cluster(&mut self) -> Backup {
         self.cluster.start_all();
-        let started = self.becomes_whole(START_MAX);
-        let (mut client, history) = (self.client()(OPERATOR, Producer::Once), self.history.clone());
+        let started = self.becomes_healthy(START_MAX);
+        let (mut client, history) =
+            (self.client_factory()(OPERATOR, ProducerKind::Once), self.history.clone());
         let finished = Rc::new(Cell::new(false));
         let tell_finished = finished.clone();
         self.cluster.world.start(self.cluster.layout.operator_node(), async move {
             for topic in &history.topics {
-                client.create(&topic.name).await;
+                client.create_topic(&topic.name).await;
             }
             tell_finished.set(true);
         });
         if !started || !self.cluster.world.run_until(START_MAX, || finished.get()) {
-            self.object("start", "the foreign cluster did not start");
+            self.report_violation("start", "the foreign cluster did not start");
         }
         self.cluster.reset()
     }
 
     fn start_operator(&mut self) {
         let Some(runbook) = self.faults.take_runbook() else { return };
-        let mut operator = self.client()(OPERATOR, Producer::Once);
+        let mut operator = self.client_factory()(OPERATOR, ProducerKind::Once);
         let (node, controllers) =
             (self.cluster.layout.operator_node(), self.cluster.layout.controller_endpoints());
         self.cluster.world.kill(node);
-        self.cluster.world.start(node, async move { operator.follow(runbook, controllers).await });
+        self.cluster
+            .world
+            .start(node, async move { operator.follow_runbook(runbook, controllers).await });
     }
 
     /// Starts the simulated clients. Returns two cells that are set later: the time at which the
@@ -158,16 +163,16 @@ impl Play {
     fn start_clients(&mut self) -> (Rc<Cell<Option<Time>>>, Rc<Cell<bool>>) {
         let (began, finished) = (Rc::new(Cell::new(None)), Rc::new(Cell::new(false)));
         let (tell_began, tell_finished) = (began.clone(), finished.clone());
-        let new_client = self.client();
+        let new_client = self.client_factory();
         let history = self.history.clone();
         self.cluster.world.start(self.cluster.layout.client_node(), async move {
-            let mut first = new_client(1, Producer::Once);
+            let mut first = new_client(1, ProducerKind::Once);
             for topic in &history.topics {
-                first.create(&topic.name).await;
+                first.create_topic(&topic.name).await;
             }
             tell_began.set(Some(now()));
             let clients = history.clients.iter().zip(1..).map(async |(client, number)| {
-                new_client(number, client.producer).take(&client.steps).await;
+                new_client(number, client.producer).run_steps(&client.steps).await;
             });
             join_all(clients).await;
             tell_finished.set(true);
@@ -175,10 +180,10 @@ impl Play {
         (began, finished)
     }
 
-    fn client(&self) -> impl Fn(u32, Producer) -> Client + use<> {
+    fn client_factory(&self) -> impl Fn(u32, ProducerKind) -> Client + use<> {
         let (brokers, metadata) = (self.cluster.bootstrap(), self.cluster.metadata.clone());
         let (history, evidence) = (self.history.clone(), self.evidence.clone());
-        let other_mode = self.cluster.other_mode();
+        let other_mode = self.cluster.mode_switch_endpoints();
         move |number, producer| {
             let (history, evidence) = (history.clone(), evidence.clone());
             let (brokers, metadata, other_mode) =
@@ -188,11 +193,11 @@ impl Play {
     }
 
     /// Runs until the clients have finished, all faults have ended, and the cluster is healthy.
-    fn go_through(&mut self, finished: &Cell<bool>) {
+    fn run_to_completion(&mut self, finished: &Cell<bool>) {
         // When the last fault ended, and when the cluster then became healthy.
         let mut recovery = (None, None);
-        let mut copies = judge::ThrottledCopies::default();
-        let mut purges = judge::Purges::default();
+        let mut copies = judge::ThrottledReassignments::default();
+        let mut purges = judge::CompactionPurgeChecker::default();
         let began = now();
         let is_throttled = self.cluster.layout.servers > 0 && has_slow_ensemble(self.history.seed);
         let recovery_max = RECOVERY_MAX + if is_throttled { SLOW_ENSEMBLE_LOAD } else { 0 };
@@ -202,21 +207,22 @@ impl Play {
             let calm_since = self.evidence.borrow().calm_since;
             if recovery.0 != calm_since {
                 recovery = (calm_since, None);
-                copies = judge::ThrottledCopies::default();
+                copies = judge::ThrottledReassignments::default();
             }
             let (evidence, faults) = (&self.evidence, &self.faults);
             let (metadata, brokers) = (self.cluster.metadata.clone(), self.cluster.layout.brokers);
             let started = now();
-            let next = faults.next().unwrap_or(Time::MAX).min(started + GLANCE);
+            let next = faults.next_deadline().unwrap_or(Time::MAX).min(started + GLANCE);
             let mut is_over = false;
             let done = || {
                 let evidence = evidence.borrow();
                 if recovery.1.is_none()
-                    && metadata.with(|image| faults.is_whole(image, brokers, &evidence))
+                    && metadata
+                        .with_image(|image| faults.is_cluster_healthy(image, brokers, &evidence))
                 {
                     recovery.1 = Some(now());
                 }
-                is_over = faults.are_over()
+                is_over = faults.is_finished()
                     && finished.get()
                     && recovery.1.is_some()
                     && faults.is_scrubbed(&evidence)
@@ -227,8 +233,8 @@ impl Play {
             if let (Some(calm), Some(whole)) = recovery {
                 self.recovery = self.recovery.max(whole.saturating_sub(calm));
             }
-            self.check_leavers();
-            self.check_isolated();
+            self.check_isr_removals();
+            self.check_isolated_nodes();
             let last_fault = self.faults.last_general_fault;
             check_directories(
                 &self.history,
@@ -243,65 +249,72 @@ impl Play {
             }
             if now() > began + CLIENTS_MAX {
                 let what = format!("clients did not finish within {} s", CLIENTS_MAX / SECOND);
-                self.object("stuck", &what);
+                self.report_violation("stuck", &what);
                 break;
             }
             if let (Some(since), None) = recovery
-                && now() > since + recovery_max + copies.delay(&self.history, &self.cluster)
+                && now()
+                    > since
+                        + recovery_max
+                        + copies.extra_recovery_time(&self.history, &self.cluster)
             {
                 let image = self.cluster.metadata.image();
-                let deficits = judge::deficits(&image, brokers).join("; ");
+                let deficits = judge::health_problems(&image, brokers).join("; ");
                 let subject = image.partitions.values().find(|it| it.isr.len() < it.replicas.len());
                 let subject = subject.map(|it| it.id.topic.to_string()).unwrap_or_default();
                 let what = format!(
                     "{} s after the last fault the cluster has not recovered: {deficits}",
                     recovery_max / SECOND
                 );
-                self.evidence.borrow_mut().object("recovery", subject, what);
+                self.evidence.borrow_mut().report_violation("recovery", subject, what);
                 break;
             }
         }
         if let Some(what) = self.cluster.metadata.violation() {
-            self.object("commit", &what);
+            self.report_violation("commit", &what);
         }
-        if let Some(what) = logs::wrong_metadata() {
-            self.object("metadata", &what);
+        if let Some(what) = logs::first_metadata_error() {
+            self.report_violation("metadata", &what);
         }
     }
 
     /// Checks that no follower left an ISR before lagging for `replica.lag.time.max.ms`, unless it
     /// was partitioned.
-    fn check_leavers(&self) {
+    fn check_isr_removals(&self) {
         let lag_max_ms =
             self.history.settings.iter().find(|it| it.key == "replica.lag.time.max.ms");
         let lag_max_ms = lag_max_ms.and_then(|it| it.value.parse().ok()).unwrap_or(30_000);
         for removal in self.cluster.metadata.take_isr_removals() {
-            if !self.faults.explain_isr_removal(&removal, lag_max_ms * MILLISECOND) {
+            if !self.faults.justifies_isr_removal(&removal, lag_max_ms * MILLISECOND) {
                 let IsrRemoval { partition, broker, .. } = removal;
                 let what = format!(
                     "broker {broker} left the ISR of {partition}, but has not lagged for {lag_max_ms} ms and there was no network partition"
                 );
-                self.evidence.borrow_mut().object("isr", &partition.topic, what);
+                self.evidence.borrow_mut().report_violation("isr", &partition.topic, what);
             }
         }
     }
 
     /// Within [`HANDOVER_MAX`], a leader or active controller that is partitioned from the brokers
     /// must be replaced, and a broker that gets no controller responses must be fenced.
-    fn check_isolated(&self) {
+    fn check_isolated_nodes(&self) {
         // Skip the check shortly after a mode switch, which restarts all broker session timeouts
         // and the partition leaders' timeouts.
         if now() <= self.cluster.metadata.switched_at() + HANDOVER_MAX {
             return;
         }
-        let Some((fault, since)) = self.faults.newest_for(HANDOVER_MAX) else { return };
-        let was_well = self.faults.was_well_until(since);
+        let Some((fault, since)) = self.faults.latest_fault_older_than(HANDOVER_MAX) else {
+            return;
+        };
+        let was_well = self.faults.was_healthy_until(since);
         let controllers = self.history.controllers;
         match fault {
-            FaultKind::Isolate { of: Machine::Broker(number), from: Kind::Brokers } if was_well => {
+            FaultKind::Isolate { of: Machine::Broker(number), from: MachineRole::Brokers }
+                if was_well =>
+            {
                 self.check_isolated_broker(*number as i32, since);
             }
-            FaultKind::Isolate { of: Machine::Controller(_), from: Kind::Brokers }
+            FaultKind::Isolate { of: Machine::Controller(_), from: MachineRole::Brokers }
                 if was_well && controllers > 1 =>
             {
                 self.check_isolated_controller();
@@ -309,19 +322,19 @@ impl Play {
             FaultKind::Cut { from: Machine::Controller(_), to: Machine::Broker(number) }
                 if controllers == 1 =>
             {
-                self.check_unanswered_broker(*number as i32);
+                self.check_broker_without_responses_is_fenced(*number as i32);
             }
             _ => {}
         }
     }
 
-    fn check_unanswered_broker(&self, broker: i32) {
-        if self.cluster.metadata.with(|image| image.is_active(broker)) {
+    fn check_broker_without_responses_is_fenced(&self, broker: i32) {
+        if self.cluster.metadata.with_image(|image| image.is_active(broker)) {
             let what = format!(
                 "broker {broker} is active, although it received no controller response for {} s",
                 HANDOVER_MAX / SECOND
             );
-            self.object("isolated", &what);
+            self.report_violation("isolated", &what);
         }
     }
 
@@ -330,13 +343,13 @@ impl Play {
         let active = self
             .cluster
             .metadata
-            .with(|image| image.brokers.values().filter(|it| image.is_active(it.id)).count());
+            .with_image(|image| image.brokers.values().filter(|it| image.is_active(it.id)).count());
         if active < brokers {
             let what = format!(
                 "{active} of {brokers} brokers are active, although only one controller has been partitioned from them for {} s",
                 HANDOVER_MAX / SECOND
             );
-            self.object("isolated", &what);
+            self.report_violation("isolated", &what);
         }
     }
 
@@ -345,13 +358,13 @@ impl Play {
     fn check_isolated_broker(&self, isolated: i32, isolated_since: Time) {
         // Exempt the topics written with acks=1: an isolated leader keeps partitions with
         // unreplicated records, because resigning would lose them.
-        let hasty = self.history.clients.iter().filter(|it| it.producer == Producer::Hasty);
+        let hasty = self.history.clients.iter().filter(|it| it.producer == ProducerKind::Hasty);
         let hasty: Vec<&str> = hasty.flat_map(|it| &it.steps).filter_map(topic_written).collect();
         let may_keep = |it: &metadata::Partition| {
             it.leader == Some(isolated) && hasty.contains(&&*it.id.topic)
         };
         let metadata = &self.cluster.metadata;
-        let waiting: Vec<_> = metadata.with(|image| {
+        let waiting: Vec<_> = metadata.with_image(|image| {
             let waiting = image.partitions.values().filter(|it| it.isr.contains(&isolated));
             let waiting = waiting.filter(|it| it.isr.len() > 2 && !may_keep(it));
             let named = |it: &Arc<metadata::Partition>| {
@@ -362,7 +375,7 @@ impl Play {
         // Allow extra time for a leader elected during the fault: only its periodic lag check
         // detects the isolated follower.
         let long = |topic, partition| {
-            let leading = metadata.leading(topic, partition);
+            let leading = metadata.leader_and_election_time(topic, partition);
             leading.is_some_and(|(_, since)| {
                 since <= isolated_since || now() > since + HANDOVER_MAX + LOOK_INTERVAL
             })
@@ -374,13 +387,13 @@ impl Play {
                 "the ISR of {id} still contains broker {isolated}, which has been partitioned from the other brokers for {} s",
                 HANDOVER_MAX / SECOND
             );
-            self.evidence.borrow_mut().object("isolated", &id.topic, what);
+            self.evidence.borrow_mut().report_violation("isolated", &id.topic, what);
         }
     }
 
     /// The final read: a new client consumes every partition from its log start offset.
-    fn read_everything(&mut self) {
-        let new_client = self.client();
+    fn read_all_partitions(&mut self) {
+        let new_client = self.client_factory();
         let partitions = self.history.topics.iter().flat_map(|topic| {
             (0..topic.partitions).map(|index| Partition { topic: topic.name.clone(), index })
         });
@@ -405,30 +418,33 @@ impl Play {
         let finished = Rc::new(Cell::new(false));
         let tell_finished = finished.clone();
         self.cluster.world.start(self.cluster.layout.client_node(), async move {
-            let mut client = new_client(LAST_READER, Producer::Once);
+            let mut client = new_client(LAST_READER, ProducerKind::Once);
             client.settle_transactions().await;
-            client.take(&steps).await;
+            client.run_steps(&steps).await;
             tell_finished.set(true);
         });
         if !self.cluster.world.run_until((4 + unreadable as u64) * WAIT_TIMEOUT, || finished.get())
         {
-            self.object("stuck", "the final consumer did not finish");
+            self.report_violation("stuck", "the final consumer did not finish");
         }
     }
 
-    fn becomes_whole(&mut self, within: Time) -> bool {
+    fn becomes_healthy(&mut self, within: Time) -> bool {
         let (metadata, brokers) = (self.cluster.metadata.clone(), self.cluster.layout.brokers);
         let (faults, evidence) = (&self.faults, &self.evidence);
-        let whole = || metadata.with(|image| faults.is_whole(image, brokers, &evidence.borrow()));
+        let whole = || {
+            metadata
+                .with_image(|image| faults.is_cluster_healthy(image, brokers, &evidence.borrow()))
+        };
         self.cluster.world.run_until(within, whole)
     }
 
-    fn is_broken(&self) -> bool {
+    fn has_violation(&self) -> bool {
         self.evidence.borrow().violation.is_some()
     }
 
-    fn object(&self, kind: &'static str, what: &str) {
-        self.evidence.borrow_mut().object(kind, "", what.to_owned());
+    fn report_violation(&self, kind: &'static str, what: &str) {
+        self.evidence.borrow_mut().report_violation(kind, "", what.to_owned());
     }
 }
 

@@ -4,18 +4,19 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use crate::campaign::{Campaign, RunResult, read_history};
-use crate::history::{Expectation, Family, History, SCHEDULES};
+use crate::history::{Expectation, FaultFamily, History, SCHEDULES};
 use crate::worker::Worker;
 use crate::{coverage, detection};
 
 /// Returns whether every history had the expected result.
-pub fn play(campaign: &Campaign, files: &[PathBuf]) -> Result<bool, String> {
+pub fn run_saved_scenarios(campaign: &Campaign, files: &[PathBuf]) -> Result<bool, String> {
     let failures = AtomicU64::new(0);
-    let is_in_time = campaign.each(0..files.len() as u64, |worker, index| {
-        let RunResult { passed, text } = play_one(campaign, worker, &files[index as usize])?;
+    let is_in_time = campaign.run_in_parallel(0..files.len() as u64, |worker, index| {
+        let RunResult { passed, text } =
+            run_saved_scenario(campaign, worker, &files[index as usize])?;
         print!(
             "{}",
-            if passed && files.len() > 1 { coverage::without_reached(&text) } else { text }
+            if passed && files.len() > 1 { coverage::without_coverage_line(&text) } else { text }
         );
         failures.fetch_add(u64::from(!passed), Relaxed);
         Ok(true)
@@ -23,14 +24,20 @@ pub fn play(campaign: &Campaign, files: &[PathBuf]) -> Result<bool, String> {
     Ok(is_in_time && failures.into_inner() == 0)
 }
 
-fn play_one(campaign: &Campaign, worker: &mut Worker, file: &Path) -> Result<RunResult, String> {
+fn run_saved_scenario(
+    campaign: &Campaign,
+    worker: &mut Worker,
+    file: &Path,
+) -> Result<RunResult, String> {
     let history = read_history(file)?;
     let name = file.file_stem().unwrap_or_default().to_string_lossy();
     let mut played = match &history.expectation {
         Some(Expectation::Detects { mutant, kind }) => {
             detection::replay(worker, &name, &history, mutant, kind)?
         }
-        Some(Expectation::Reaches(family)) => reach(campaign, worker, &name, &history, *family)?,
+        Some(Expectation::Reaches(family)) => {
+            run_until_family_covered(campaign, worker, &name, &history, *family)?
+        }
         _ => campaign.run(worker, &name, &history)?,
     };
     match history.expectation {
@@ -49,27 +56,27 @@ fn play_one(campaign: &Campaign, worker: &mut Worker, file: &Path) -> Result<Run
         _ => {}
     }
     if !played.passed {
-        played.text += &campaign.reproduction(&format!("play {}", file.display()));
+        played.text += &campaign.reproduction_command(&format!("play {}", file.display()));
     }
     Ok(played)
 }
 
 /// Runs `history` with one seed after another, until a run fails or reaches `family`.
-fn reach(
+fn run_until_family_covered(
     campaign: &Campaign,
     worker: &mut Worker,
     name: &str,
     history: &History,
-    family: Family,
+    family: FaultFamily,
 ) -> Result<RunResult, String> {
-    for history in history.schedules() {
+    for history in history.with_successive_seeds() {
         let played =
             campaign.run(worker, &format!("{name} with seed {}", history.seed), &history)?;
-        if !played.passed || coverage::reaches(&played.text, family) {
+        if !played.passed || coverage::covers_family(&played.text, family) {
             return Ok(played);
         }
     }
-    let events = family.events().join(" or ");
+    let events = family.coverage_events().join(" or ");
     let text = format!("{name}: FAILED unreached: {SCHEDULES} seeds do not reach {events}\n");
     Ok(RunResult { passed: false, text })
 }
@@ -85,15 +92,15 @@ mod tests {
     }
 
     #[test]
-    fn every_family_has_a_history() {
-        for family in Family::value_variants() {
+    fn every_fault_family_has_a_saved_scenario() {
+        for family in FaultFamily::value_variants() {
             let expected = Some(Expectation::Reaches(*family));
             assert_eq!(expectation(format!("families/{family}.txt")), expected);
         }
     }
 
     #[test]
-    fn every_mutant_has_a_history() {
+    fn every_mutant_has_a_saved_scenario() {
         let has_history = |name: &str| {
             let found = expectation(format!("mutants/{name}.txt"));
             matches!(found, Some(Expectation::Detects { mutant, .. }) if mutant == name)

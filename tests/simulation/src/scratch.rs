@@ -17,12 +17,12 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(60);
 static ENTERED: OnceLock<PathBuf> = OnceLock::new();
 
 /// A run's temporary directory. The parent process owns it, so it is removed however the run ends.
-pub struct Scratch {
+pub struct ScratchDirectory {
     path: PathBuf,
     _lock: File,
 }
 
-impl Scratch {
+impl ScratchDirectory {
     pub fn create() -> io::Result<Self> {
         // Add a timestamp to the name, because process ids repeat across PID namespaces.
         let nanoseconds = UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
@@ -45,7 +45,7 @@ impl Scratch {
     }
 }
 
-impl Drop for Scratch {
+impl Drop for ScratchDirectory {
     fn drop(&mut self) {
         std::fs::remove_dir_all(&self.path).ok();
     }

@@ -14,7 +14,7 @@ pub fn shrink(file: &Path, campaign: &Campaign) -> Result<(), String> {
     let mut failure_of = |history: &History| -> Result<Option<String>, String> {
         let played = match &history.expectation {
             Some(Expectation::Detects { mutant, .. }) => {
-                detection::detected(&mut worker, history, mutant)?
+                detection::detect_mutant(&mut worker, history, mutant)?
             }
             _ => Some(campaign.run(&mut worker, "history", history)?),
         };
@@ -31,7 +31,7 @@ pub fn shrink(file: &Path, campaign: &Campaign) -> Result<(), String> {
     let (mut runs, mut is_shorter) = (1, true);
     'passes: while std::mem::take(&mut is_shorter) {
         let mut index = 0;
-        while let Some(less) = without(&history, index) {
+        while let Some(less) = without_part(&history, index) {
             if campaign.is_over_budget() {
                 println!("stopped early; see --budget, or run it again to continue");
                 break 'passes;
@@ -54,7 +54,7 @@ pub fn shrink(file: &Path, campaign: &Campaign) -> Result<(), String> {
 
 /// Returns a copy of the scenario without the part (such as a client or fault) at `index`, or
 /// `None` if `index` is out of range. Large parts have the lowest indexes.
-fn without(history: &History, index: usize) -> Option<History> {
+fn without_part(history: &History, index: usize) -> Option<History> {
     let mut left = history.clone();
     let mut index = index;
     /// Removes the element at `index` if it is in range. Otherwise subtracts the list's length from

@@ -12,7 +12,7 @@ use crate::play::Outcome;
 /// that are relevant to the violation.
 const EVENTS_MAX: usize = 60;
 
-pub fn tell(name: &str, outcome: &Outcome, took: Duration) -> String {
+pub fn format_outcome(name: &str, outcome: &Outcome, took: Duration) -> String {
     let figures = format!(
         "{} acknowledged, recovered in {} ms, {} ms simulated, {} packets, trace {:016x}, {} ms",
         outcome.acknowledged,

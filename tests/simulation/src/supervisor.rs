@@ -6,7 +6,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
-use crate::scratch::Scratch;
+use crate::scratch::ScratchDirectory;
 
 /// The CPU time limit of one run. A typical run takes under 1% of it. An unoptimized build is six
 /// times slower.
@@ -27,12 +27,12 @@ pub struct Limits {
     pub memory_limit: u64,
 }
 
-/// The kinds of failure that [`Stop`] prints.
+/// The kinds of failure that [`AbortReason`] prints.
 pub const STOP_KINDS: [&str; 6] = ["timeout", "memory", "file-size", "output", "killed", "crash"];
 
 /// Why a simulation run ended without a result. Its message starts with the kind of failure.
 #[derive(Debug, thiserror::Error)]
-enum Stop {
+enum AbortReason {
     #[error("timeout: stopped after {0} s; see --time-limit")]
     WallClock(u64),
     #[error("timeout: stopped after {CPU_SECONDS_MAX} s of CPU time")]
@@ -60,13 +60,13 @@ pub unsafe fn run(
     limits: Limits,
     history: impl FnOnce() -> bool,
 ) -> io::Result<(bool, String)> {
-    let scratch = Scratch::create()?;
+    let scratch = ScratchDirectory::create()?;
     let (reader, writer) = io::pipe()?;
     // SAFETY: there is no other thread.
     let child = match unsafe { libc::fork() } {
         -1 => return Err(io::Error::last_os_error()),
         0 => {
-            confine(writer.as_raw_fd());
+            set_up_child(writer.as_raw_fd());
             scratch.enter().expect("the directory was just created");
             std::process::exit(i32::from(!history()));
         }
@@ -89,17 +89,17 @@ pub unsafe fn run(
         (_, Some(code @ (0 | 1)), _) => {
             return Ok((code == 0, String::from_utf8_lossy(&output).into_owned()));
         }
-        (.., Some(libc::SIGXCPU)) => Stop::Cpu,
-        (.., Some(libc::SIGXFSZ)) => Stop::FileSize,
-        (.., Some(libc::SIGKILL)) => Stop::Killed,
-        _ => Stop::Crash(status),
+        (.., Some(libc::SIGXCPU)) => AbortReason::Cpu,
+        (.., Some(libc::SIGXFSZ)) => AbortReason::FileSize,
+        (.., Some(libc::SIGKILL)) => AbortReason::Killed,
+        _ => AbortReason::Crash(status),
     };
     let excerpt = String::from_utf8_lossy(&output[output.len().saturating_sub(EXCERPT_BYTES)..]);
     Ok((false, format!("{name}: FAILED {stop}\n{excerpt}").trim_end().to_owned() + "\n"))
 }
 
 /// Sets the child's limits, and sends its output to the descriptor `output`.
-fn confine(output: i32) {
+fn set_up_child(output: i32) {
     // Exempt stderr from the output limit if `JANUS_LOG` or `JANUS_PACKETS` is set, because those
     // traces can be of any length.
     let is_traced = ["JANUS_LOG", "JANUS_PACKETS"].iter().any(|it| std::env::var_os(it).is_some());
@@ -123,10 +123,10 @@ fn confine(output: i32) {
 fn watch(
     child: libc::pid_t,
     mut reader: PipeReader,
-    scratch: &Scratch,
+    scratch: &ScratchDirectory,
     limits: Limits,
     output: &mut Vec<u8>,
-) -> io::Result<Option<Stop>> {
+) -> io::Result<Option<AbortReason>> {
     let started = Instant::now();
     let mut buffer = [0; 1 << 16];
     loop {
@@ -144,13 +144,13 @@ fn watch(
             }
         }
         if output.len() > OUTPUT_BYTES_MAX {
-            return Ok(Some(Stop::Output));
+            return Ok(Some(AbortReason::Output));
         }
         if started.elapsed() > Duration::from_secs(limits.time_limit) {
-            return Ok(Some(Stop::WallClock(limits.time_limit)));
+            return Ok(Some(AbortReason::WallClock(limits.time_limit)));
         }
         if (resident_bytes(child).unwrap_or(0) + scratch.size_bytes()) >> 20 > limits.memory_limit {
-            return Ok(Some(Stop::Memory(limits.memory_limit)));
+            return Ok(Some(AbortReason::Memory(limits.memory_limit)));
         }
     }
 }

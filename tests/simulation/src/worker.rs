@@ -11,7 +11,7 @@ use std::time::Instant;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::Mode;
-use crate::phases::Plant;
+use crate::phases::DelayedFailover;
 use crate::supervisor::{self, Limits};
 use crate::{history, logs, play, scratch, story, system_calls};
 
@@ -23,12 +23,12 @@ pub struct Job {
     /// The scenario to run, in the format of `history/text`.
     pub history: String,
     pub mode: Mode,
-    /// The mutant (deliberate bug) to enable. If `None`, the worker's `JANUS_MISTAKE` environment
-    /// variable selects it.
+    /// The mutant to enable. If `None`, the worker's `JANUS_MISTAKE` environment variable selects
+    /// it.
     pub mutant: Option<String>,
     /// If set, the worker runs this leader failover with an injected delay instead of the scenario,
     /// and prints the phases' durations as JSON.
-    pub plant: Option<Plant>,
+    pub plant: Option<DelayedFailover>,
 }
 
 /// The parent process's handle to a worker process.
@@ -77,33 +77,32 @@ impl Drop for Worker {
     }
 }
 
-/// The main loop of a worker process.
-pub fn work(limits: Limits) -> io::Result<()> {
+pub fn worker_main(limits: Limits) -> io::Result<()> {
     scratch::remove_abandoned();
     for request in io::stdin().lines() {
         let job: Job = serde_json::from_str(&request?)?;
         // SAFETY: a worker has one thread.
-        let result = unsafe { supervisor::run(&job.name, limits, || run_here(&job)) }?;
+        let result = unsafe { supervisor::run(&job.name, limits, || run_in_process(&job)) }?;
         writeln!(io::stdout(), "{}", serde_json::to_string(&result)?)?;
     }
     Ok(())
 }
 
 /// Runs the job's scenario in this process, and returns whether it passed. Call it only once.
-fn run_here(Job { name, history, mode, mutant, plant }: &Job) -> bool {
+fn run_in_process(Job { name, history, mode, mutant, plant }: &Job) -> bool {
     if let Some(mutant) = mutant {
         // SAFETY: no other thread has started yet.
         unsafe { std::env::set_var("JANUS_MISTAKE", mutant) };
     }
     mutants::enable_from_environment();
-    logs::begin();
+    logs::init();
     if history.contains("corrupt-log") {
         logs::expect_raft_assertions();
     }
     let (history, mode) = (history::parse(history).expect("a printed history parses"), *mode);
     if let Some(plant) = *plant {
         let explain = move || {
-            system_calls::start_over();
+            system_calls::reset_random_seed();
             plant.run(&history, mode)
         };
         return std::thread::spawn(explain)
@@ -115,14 +114,14 @@ fn run_here(Job { name, history, mode, mutant, plant }: &Job) -> bool {
     // Run the scenario on a new thread, so that std's per-thread random state is also derived from
     // the seed.
     let played = std::thread::spawn(move || {
-        system_calls::start_over();
-        let outcome = play::play(&history, mode);
+        system_calls::reset_random_seed();
+        let outcome = play::run_scenario(&history, mode);
         let threads = std::fs::read_dir("/proc/self/task").map_or(0, Iterator::count);
         (outcome, threads)
     });
     match played.join() {
         Ok((outcome, 2)) => {
-            print!("{}", story::tell(name, &outcome, started.elapsed()));
+            print!("{}", story::format_outcome(name, &outcome, started.elapsed()));
             return outcome.violation.is_none();
         }
         Ok((_, threads)) => {

@@ -6,17 +6,17 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-struct Run {
+struct Fixture {
     files: TempDir,
     scratch: TempDir,
 }
 
-impl Run {
+impl Fixture {
     fn new() -> Self {
         Self { files: TempDir::new().unwrap(), scratch: TempDir::new_in("/dev/shm").unwrap() }
     }
 
-    fn history(&self, name: &str, lines: &str) -> PathBuf {
+    fn write_scenario(&self, name: &str, lines: &str) -> PathBuf {
         let file = self.files.path().join(name);
         std::fs::write(&file, format!("seed 1\ncontrollers 1\n{lines}\n")).unwrap();
         file
@@ -52,18 +52,18 @@ fn wait_until(what: &str, condition: impl Fn() -> bool) {
 
 #[test]
 fn a_deadlock_fails_at_the_time_limit() {
-    let run = Run::new();
-    run.history("stuck", "client once\n  plant deadlock");
+    let run = Fixture::new();
+    run.write_scenario("stuck", "client once\n  plant deadlock");
     run.expect("play stuck --time-limit 3", 1, &["stuck: FAILED timeout: stopped after 3 s"]);
 }
 
 #[test]
-fn each_defect_fails_by_name_and_the_next_history_runs() {
-    let run = Run::new();
+fn each_runner_fault_is_reported_and_the_next_scenario_runs() {
+    let run = Fixture::new();
     for defect in ["memory-leak", "endless-output", "abort"] {
-        run.history(defect, &format!("client once\n  plant {defect}"));
+        run.write_scenario(defect, &format!("client once\n  plant {defect}"));
     }
-    run.history("idle", "");
+    run.write_scenario("idle", "");
     let expected = [
         "memory-leak: FAILED memory:",
         "endless-output: FAILED output:",
@@ -79,8 +79,8 @@ fn each_defect_fails_by_name_and_the_next_history_runs() {
 
 #[test]
 fn a_killed_campaign_leaves_no_process_and_no_file() {
-    let run = Run::new();
-    run.history("stuck", "client once\n  plant deadlock");
+    let run = Fixture::new();
+    run.write_scenario("stuck", "client once\n  plant deadlock");
     let mut campaign = run.command("play stuck --time-limit 1000").spawn().unwrap();
     let is_running = || {
         let processes = entries(Path::new("/proc")).into_iter();
@@ -93,26 +93,26 @@ fn a_killed_campaign_leaves_no_process_and_no_file() {
 }
 
 #[test]
-fn a_run_that_shows_nothing_does_not_pass() {
-    let run = Run::new();
+fn an_empty_or_inconclusive_run_does_not_pass() {
+    let run = Fixture::new();
     run.expect("seeds --count 0", 2, &["no seed was run"]);
     run.expect("seeds --count 3 --matching no-such-fault", 2, &["no seed was run"]);
     run.expect("play", 2, &["required"]);
     run.expect("mutants --budget 0", 1, &["see --budget"]);
     run.expect("seeds --time-limit 0 --max-failures 2 --jobs 1 --keep .", 1, &["2 of 2 failed"]);
-    run.history("fixed", "fails until it is fixed");
+    run.write_scenario("fixed", "fails until it is fixed");
     run.expect("play fixed", 1, &["fixed: FAILED obsolete"]);
     run.expect("play fixed --time-limit 0", 1, &["fixed: FAILED timeout"]);
-    run.history("calm", "reaches unclean");
+    run.write_scenario("calm", "reaches unclean");
     run.expect("play calm", 1, &["calm: FAILED unreached"]);
-    run.history("slow", "detects forget-producers as timeout");
+    run.write_scenario("slow", "detects forget-producers as timeout");
     run.expect("play slow --time-limit 0", 1, &["slow: FAILED undetected"]);
 }
 
 #[test]
 fn shrinking_stops_at_its_budget_and_can_continue() {
-    let run = Run::new();
-    let file = run.history("crash", "client once\n  wait until 1\n  plant abort");
+    let run = Fixture::new();
+    let file = run.write_scenario("crash", "client once\n  wait until 1\n  plant abort");
     run.expect("shrink crash --budget 0", 0, &["see --budget"]);
     assert!(std::fs::read_to_string(&file).unwrap().contains("wait"));
     run.expect("shrink crash", 0, &["lines remain"]);
@@ -121,5 +121,5 @@ fn shrinking_stops_at_its_budget_and_can_continue() {
 
 #[test]
 fn a_delay_in_one_step_of_a_failover_shows_in_that_phase_alone() {
-    Run::new().expect("phases", 0, &["Raft, 500 ms in Detect", "Zookeeper, 500 ms in Client"]);
+    Fixture::new().expect("phases", 0, &["Raft, 500 ms in Detect", "Zookeeper, 500 ms in Client"]);
 }

@@ -12,21 +12,20 @@ pub(crate) trait Model {
 
     fn initial(&self) -> Self::State;
     /// Passes each enabled step to `take`, with its kind and the resulting state.
-    fn steps(&self, state: &Self::State, take: &mut dyn FnMut(Kind, Self::Step, Self::State));
-    /// The invariant that this state violates, if any.
-    fn broken(&self, state: &Self::State) -> Option<&'static str>;
+    fn steps(&self, state: &Self::State, take: &mut dyn FnMut(StepKind, Self::Step, Self::State));
+    fn violated_invariant(&self, state: &Self::State) -> Option<&'static str>;
     /// Whether the state is healthy. Every state must be able to reach a healthy one without faults
     /// or operator actions.
-    fn good(&self, state: &Self::State) -> bool;
+    fn is_healthy(&self, state: &Self::State) -> bool;
     /// The newest generation of an active metadata store in `state`. Each mode switch increments
     /// the generation, so this shows how many switches the exploration reached.
-    fn reached(&self, state: &Self::State) -> u8;
+    fn newest_generation(&self, state: &Self::State) -> u8;
     /// The representative of all states that differ only in process IDs (symmetry reduction).
     fn canonical(&self, state: &Self::State) -> Self::State;
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum StepKind {
     /// A step that the servers take on their own, without a fault or an operator action.
     Program,
     /// An external event that is not guaranteed to occur: a crash, a session expiry, or an operator
@@ -40,7 +39,7 @@ enum Verdict {
     TooLarge,
 }
 
-struct Explored {
+struct ExplorationResult {
     states: usize,
     steps: usize,
     seconds: f64,
@@ -49,7 +48,7 @@ struct Explored {
 }
 
 /// The visited states, numbered and indexed by hash.
-struct States<S> {
+struct VisitedStates<S> {
     all: Vec<S>,
     parents: Vec<u32>,
     table: Vec<u32>,
@@ -57,13 +56,13 @@ struct States<S> {
 
 const FREE: u32 = u32::MAX;
 
-impl<S: Copy + Eq + Hash> States<S> {
+impl<S: Copy + Eq + Hash> VisitedStates<S> {
     fn new() -> Self {
         Self { all: Vec::new(), parents: Vec::new(), table: vec![FREE; 1 << 16] }
     }
 
     /// Adds `state` to the visited states. Returns its index, and whether it is new.
-    fn number(&mut self, state: S, parent: u32) -> (u32, bool) {
+    fn insert(&mut self, state: S, parent: u32) -> (u32, bool) {
         if self.all.len() * 2 > self.table.len() {
             let mut table = vec![FREE; self.table.len() * 2];
             for (number, state) in self.all.iter().enumerate() {
@@ -92,15 +91,15 @@ impl<S: Copy + Eq + Hash> States<S> {
 }
 
 fn slot<S: Hash>(state: &S, slots: usize) -> usize {
-    let mut hasher = Mixer(0);
+    let mut hasher = FastHasher(0);
     state.hash(&mut hasher);
     (hasher.finish() as usize) & (slots - 1)
 }
 
 /// A quick hash for small states.
-struct Mixer(u64);
+struct FastHasher(u64);
 
-impl Hasher for Mixer {
+impl Hasher for FastHasher {
     fn write(&mut self, bytes: &[u8]) {
         bytes.iter().for_each(|byte| self.write_u8(*byte));
     }
@@ -119,33 +118,38 @@ impl Hasher for Mixer {
     }
 }
 
-fn explore<M: Model>(model: &M, states_max: usize) -> Explored {
+fn explore<M: Model>(model: &M, states_max: usize) -> ExplorationResult {
     let started = Instant::now();
-    let mut states = States::new();
-    // The graph of steps that the servers take on their own (`Kind::Program`), as adjacency lists:
+    let mut states = VisitedStates::new();
+    // The graph of steps that the servers take on their own (`StepKind::Program`), as adjacency lists:
     // the successors of state `i` are `targets[first[i]..first[i + 1]]`.
     let (mut first, mut targets) = (Vec::<u32>::new(), Vec::<u32>::new());
     let mut steps = 0;
-    states.number(model.canonical(&model.initial()), FREE);
+    states.insert(model.canonical(&model.initial()), FREE);
     let mut next = 0;
-    let done = |states: &States<M::State>, steps, verdict| Explored {
+    let done = |states: &VisitedStates<M::State>, steps, verdict| ExplorationResult {
         states: states.all.len(),
         steps,
         seconds: started.elapsed().as_secs_f64(),
-        generation: states.all.iter().map(|it| model.reached(it)).max().unwrap_or_default(),
+        generation: states
+            .all
+            .iter()
+            .map(|it| model.newest_generation(it))
+            .max()
+            .unwrap_or_default(),
         verdict,
     };
     while next < states.all.len() {
         let state = states.all[next];
-        if let Some(what) = model.broken(&state) {
-            let story = story(model, &states, next);
+        if let Some(what) = model.violated_invariant(&state) {
+            let story = shortest_trace(model, &states, next);
             return done(&states, steps, Verdict::Broken { what: what.into(), story });
         }
         first.push(targets.len() as u32);
         model.steps(&state, &mut |kind, _, to| {
             steps += 1;
-            let (number, _) = states.number(model.canonical(&to), next as u32);
-            if kind == Kind::Program && number != next as u32 {
+            let (number, _) = states.insert(model.canonical(&to), next as u32);
+            if kind == StepKind::Program && number != next as u32 {
                 targets.push(number);
             }
         });
@@ -155,8 +159,8 @@ fn explore<M: Model>(model: &M, states_max: usize) -> Explored {
         }
     }
     first.push(targets.len() as u32);
-    if let Some(stuck) = stuck(model, &states.all, &first, &targets) {
-        let story = story(model, &states, stuck);
+    if let Some(stuck) = find_stuck_state(model, &states.all, &first, &targets) {
+        let story = shortest_trace(model, &states, stuck);
         let what = "P: no way back to one active controller that all follow".into();
         return done(&states, steps, Verdict::Broken { what, story });
     }
@@ -164,8 +168,13 @@ fn explore<M: Model>(model: &M, states_max: usize) -> Explored {
 }
 
 /// Finds the first state from which the system cannot become healthy by its own steps
-/// (`Kind::Program`).
-fn stuck<M: Model>(model: &M, all: &[M::State], first: &[u32], targets: &[u32]) -> Option<usize> {
+/// (`StepKind::Program`).
+fn find_stuck_state<M: Model>(
+    model: &M,
+    all: &[M::State],
+    first: &[u32],
+    targets: &[u32],
+) -> Option<usize> {
     // Build the reverse graph, to search backward from the healthy states.
     let mut begin = vec![0u32; all.len() + 1];
     targets.iter().for_each(|target| begin[*target as usize + 1] += 1);
@@ -177,7 +186,7 @@ fn stuck<M: Model>(model: &M, all: &[M::State], first: &[u32], targets: &[u32]) 
             free[*target as usize] += 1;
         }
     }
-    let mut reached: Vec<bool> = all.iter().map(|state| model.good(state)).collect();
+    let mut reached: Vec<bool> = all.iter().map(|state| model.is_healthy(state)).collect();
     let mut queue: Vec<u32> = (0..all.len() as u32).filter(|it| reached[*it as usize]).collect();
     while let Some(state) = queue.pop() {
         for source in &sources[begin[state as usize] as usize..begin[state as usize + 1] as usize] {
@@ -190,7 +199,7 @@ fn stuck<M: Model>(model: &M, all: &[M::State], first: &[u32], targets: &[u32]) 
 }
 
 /// The shortest trace to a state, with consistent process IDs across its steps.
-fn story<M: Model>(model: &M, states: &States<M::State>, to: usize) -> Vec<String> {
+fn shortest_trace<M: Model>(model: &M, states: &VisitedStates<M::State>, to: usize) -> Vec<String> {
     let mut path = vec![to];
     while states.parents[*path.last().unwrap()] != FREE {
         path.push(states.parents[*path.last().unwrap()] as usize);
@@ -231,12 +240,19 @@ pub(crate) struct Report {
 impl Report {
     /// Checks one model and prints the result. `expected` is a prefix of the expected violation, or
     /// empty if all invariants must hold.
-    pub(crate) fn one<M: Model>(&mut self, kind: &str, name: &str, expected: &str, model: &M) {
+    pub(crate) fn check_model<M: Model>(
+        &mut self,
+        kind: &str,
+        name: &str,
+        expected: &str,
+        model: &M,
+    ) {
         let name = format!("{kind}: {name}");
         if !name.contains(&self.only) {
             return;
         }
-        let Explored { states, steps, seconds, generation, verdict } = explore(model, STATES_MAX);
+        let ExplorationResult { states, steps, seconds, generation, verdict } =
+            explore(model, STATES_MAX);
         let (found, story) = match verdict {
             Verdict::Holds => ("holds".to_owned(), Vec::new()),
             Verdict::TooLarge => ("TOO LARGE".to_owned(), Vec::new()),

@@ -7,14 +7,14 @@
 
 use std::fmt;
 
-use crate::explorer::{Kind, Model, Report};
+use crate::explorer::{Model, Report, StepKind};
 
 const BROKERS: usize = 2;
 /// How long a lease and a session last, in ticks.
 const FULL: u8 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-enum Stage {
+enum SwitchStage {
     /// The old store's controller is active while the metadata is copied to the new store.
     Serving,
     /// The old store's controller has stopped accepting metadata changes.
@@ -58,7 +58,7 @@ struct Broker {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct World {
-    stage: Stage,
+    stage: SwitchStage,
     /// Whether the old metadata store's controller is still waiting to learn if the record that
     /// commits the mode switch was written.
     a_waits: bool,
@@ -105,7 +105,7 @@ impl Rules {
     }
 }
 
-struct Leases {
+struct LeaseModel {
     to_ensemble: bool,
     faults: u8,
     /// Whether the model runs without delays: heartbeats arrive every tick, and the switch takes at
@@ -124,35 +124,38 @@ impl fmt::Display for Step {
 }
 
 impl Broker {
-    fn is_vouched_for(&self) -> bool {
+    fn has_unexpired_lease(&self) -> bool {
         self.beats > 0 && (!self.needs_ensemble || self.ensemble > 0)
     }
 
     fn is_valid(&self) -> bool {
-        self.is_vouched_for() && !self.lapsed
+        self.has_unexpired_lease() && !self.lapsed
     }
 }
 
-impl Leases {
-    fn a_answers(&self, world: &World) -> bool {
+impl LeaseModel {
+    fn old_controller_responds(&self, world: &World) -> bool {
         match world.stage {
-            Stage::Serving | Stage::Frozen => true,
-            Stage::Sent => !self.rules.a_falls_silent,
-            Stage::Left | Stage::Taken => world.a_waits && !self.rules.a_falls_silent,
+            SwitchStage::Serving | SwitchStage::Frozen => true,
+            SwitchStage::Sent => !self.rules.a_falls_silent,
+            SwitchStage::Left | SwitchStage::Taken => world.a_waits && !self.rules.a_falls_silent,
         }
     }
 
-    fn is_answered(&self, world: &World, broker: &Broker) -> bool {
-        if broker.follows_t { world.stage == Stage::Taken } else { self.a_answers(world) }
+    fn gets_heartbeat_response(&self, world: &World, broker: &Broker) -> bool {
+        if broker.follows_t {
+            world.stage == SwitchStage::Taken
+        } else {
+            self.old_controller_responds(world)
+        }
     }
 
-    /// Whether the active controller requires broker znodes.
-    fn counts_znodes(&self, world: &World) -> bool {
-        self.to_ensemble == (world.stage == Stage::Taken)
+    fn requires_broker_znodes(&self, world: &World) -> bool {
+        self.to_ensemble == (world.stage == SwitchStage::Taken)
     }
 }
 
-impl Model for Leases {
+impl Model for LeaseModel {
     type State = World;
     type Step = Step;
 
@@ -171,10 +174,16 @@ impl Model for Leases {
             heard: false,
         };
         let brokers = [broker; BROKERS];
-        World { stage: Stage::Serving, a_waits: false, brokers, faults_left: self.faults, gap: 0 }
+        World {
+            stage: SwitchStage::Serving,
+            a_waits: false,
+            brokers,
+            faults_left: self.faults,
+            gap: 0,
+        }
     }
 
-    fn steps(&self, world: &World, take: &mut dyn FnMut(Kind, Step, World)) {
+    fn steps(&self, world: &World, take: &mut dyn FnMut(StepKind, Step, World)) {
         let mut go = |kind, text, b: usize, next: World| take(kind, Step(text, b as u8), next);
         let staged = |stage, a_waits| World { stage, a_waits, ..*world };
         let rules = self.rules;
@@ -182,36 +191,46 @@ impl Model for Leases {
         // Generate the transitions that advance the mode switch to its next stage.
         let znodes = world.brokers.iter().all(|it| it.znode);
         match world.stage {
-            Stage::Serving if znodes || !self.to_ensemble || !rules.waits_for_znodes => {
-                go(Kind::Program, "4. A stops deciding", 0, staged(Stage::Frozen, false));
+            SwitchStage::Serving if znodes || !self.to_ensemble || !rules.waits_for_znodes => {
+                go(StepKind::Program, "4. A stops deciding", 0, staged(SwitchStage::Frozen, false));
             }
-            Stage::Serving => {}
-            Stage::Frozen => {
-                go(Kind::Program, "A decides again", 0, staged(Stage::Serving, false));
-                go(Kind::Program, "5. A sends the record", 0, staged(Stage::Sent, true));
+            SwitchStage::Serving => {}
+            SwitchStage::Frozen => {
+                go(StepKind::Program, "A decides again", 0, staged(SwitchStage::Serving, false));
+                go(StepKind::Program, "5. A sends the record", 0, staged(SwitchStage::Sent, true));
             }
-            Stage::Sent => {
-                go(Kind::Program, "the record was not accepted", 0, staged(Stage::Serving, false));
-                go(Kind::Program, "5. the source accepts the record", 0, staged(Stage::Left, true));
+            SwitchStage::Sent => {
+                go(
+                    StepKind::Program,
+                    "the record was not accepted",
+                    0,
+                    staged(SwitchStage::Serving, false),
+                );
+                go(
+                    StepKind::Program,
+                    "5. the source accepts the record",
+                    0,
+                    staged(SwitchStage::Left, true),
+                );
             }
-            Stage::Left => {
-                let mut next = staged(Stage::Taken, world.a_waits);
+            SwitchStage::Left => {
+                let mut next = staged(SwitchStage::Taken, world.a_waits);
                 for it in &mut next.brokers {
                     it.session = if rules.fresh_sessions { FULL } else { 0 };
                     it.heard = false;
                 }
-                go(Kind::Program, "6. T serves", 0, next);
+                go(StepKind::Program, "6. T serves", 0, next);
             }
-            Stage::Taken => {}
+            SwitchStage::Taken => {}
         }
-        if world.a_waits && matches!(world.stage, Stage::Left | Stage::Taken) {
-            go(Kind::Program, "A learns that it is over", 0, staged(world.stage, false));
+        if world.a_waits && matches!(world.stage, SwitchStage::Left | SwitchStage::Taken) {
+            go(StepKind::Program, "A learns that it is over", 0, staged(world.stage, false));
         }
 
         // Advance the clock by one tick. In a run without delays (`calm`), do so only after every
         // broker with a responding controller has sent its heartbeat.
-        let asked = |it: &Broker| !self.is_answered(world, it) || it.beats == FULL;
-        let gap = world.brokers.iter().any(|it| !self.is_answered(world, it));
+        let asked = |it: &Broker| !self.gets_heartbeat_response(world, it) || it.beats == FULL;
+        let gap = world.brokers.iter().any(|it| !self.gets_heartbeat_response(world, it));
         if !self.calm || (world.brokers.iter().all(asked) && (!gap || world.gap == 0)) {
             let mut next = *world;
             next.gap = u8::from(self.calm && gap);
@@ -221,9 +240,9 @@ impl Model for Leases {
                 if it.cut_off {
                     it.ensemble = it.ensemble.saturating_sub(1);
                 }
-                it.lapsed |= !it.is_vouched_for();
+                it.lapsed |= !it.has_unexpired_lease();
             }
-            go(Kind::Program, "a tick passes", 0, next);
+            go(StepKind::Program, "a tick passes", 0, next);
         }
 
         for (b, it) in world.brokers.iter().enumerate() {
@@ -232,42 +251,43 @@ impl Model for Leases {
                 change(&mut next.brokers[b]);
                 next
             };
-            let active = it.follows_t == (world.stage == Stage::Taken);
+            let active = it.follows_t == (world.stage == SwitchStage::Taken);
 
             // Renew the broker's lease with a heartbeat. An expired lease stays expired if the
             // response shows that the broker's metadata is stale. Only the active controller can
             // detect that; a deposed one cannot.
-            if self.is_answered(world, it) {
+            if self.gets_heartbeat_response(world, it) {
                 let next = with(&|it| {
                     it.beats = FULL;
-                    it.lapsed &= !it.is_vouched_for() || (active && it.fenced == Fenced::Unheard);
+                    it.lapsed &=
+                        !it.has_unexpired_lease() || (active && it.fenced == Fenced::Unheard);
                     if active {
                         (it.session, it.heard) = (FULL, it.follows_t);
                     }
                 });
                 let text = if it.follows_t { "T answers {b}" } else { "A answers {b}" };
-                go(Kind::Program, text, b, next);
+                go(StepKind::Program, text, b, next);
             }
-            if world.stage == Stage::Taken && !it.follows_t {
+            if world.stage == SwitchStage::Taken && !it.follows_t {
                 let next = with(&|it| {
                     (it.follows_t, it.needs_ensemble) = (true, self.to_ensemble);
                     if self.to_ensemble && !rules.counts_early {
                         it.ensemble = 0;
                     }
-                    it.lapsed |= rules.new_need_lapses && !it.is_vouched_for();
+                    it.lapsed |= rules.new_need_lapses && !it.has_unexpired_lease();
                 });
-                go(Kind::Program, "{b} finds T", b, next);
+                go(StepKind::Program, "{b} finds T", b, next);
             }
 
             // Create or renew the broker's ZooKeeper session. It is needed in the later part of a
             // switch to ZooKeeper, and throughout a switch to raft.
             if !it.cut_off && (!it.znode || it.ensemble < FULL) {
                 let next = with(&|it| (it.znode, it.ensemble) = (true, FULL));
-                go(Kind::Program, "the ensemble answers {b}", b, next);
+                go(StepKind::Program, "the ensemble answers {b}", b, next);
             }
             if it.cut_off {
                 go(
-                    Kind::Program,
+                    StepKind::Program,
                     "{b} reaches the ensemble again",
                     b,
                     with(&|it| it.cut_off = false),
@@ -275,37 +295,37 @@ impl Model for Leases {
             } else if world.faults_left > 0 {
                 let mut next = with(&|it| it.cut_off = true);
                 next.faults_left -= 1;
-                go(Kind::Outside, "{b} is cut off from the ensemble", b, next);
+                go(StepKind::Outside, "{b} is cut off from the ensemble", b, next);
             }
             if it.cut_off && it.znode && it.ensemble == 0 {
-                go(Kind::Program, "the znode of {b} expires", b, with(&|it| it.znode = false));
+                go(StepKind::Program, "the znode of {b} expires", b, with(&|it| it.znode = false));
             }
 
             // The active controller fences or unfences the broker.
-            let decides = matches!(world.stage, Stage::Serving | Stage::Taken);
-            let counts = self.counts_znodes(world)
-                && (world.stage != Stage::Taken || it.heard || !rules.t_hears_first);
+            let decides = matches!(world.stage, SwitchStage::Serving | SwitchStage::Taken);
+            let counts = self.requires_broker_znodes(world)
+                && (world.stage != SwitchStage::Taken || it.heard || !rules.t_hears_first);
             let dead = it.session == 0 || (counts && !it.znode);
             if decides && dead && it.fenced == Fenced::No {
                 let next = with(&|it| it.fenced = Fenced::Unheard);
-                go(Kind::Program, "{b} is fenced, others lead its partitions", b, next);
+                go(StepKind::Program, "{b} is fenced, others lead its partitions", b, next);
             }
             if active && it.fenced == Fenced::Unheard {
                 go(
-                    Kind::Program,
+                    StepKind::Program,
                     "{b} hears that it is fenced",
                     b,
                     with(&|it| it.fenced = Fenced::Heard),
                 );
             }
-            let ready = it.session > 0 && (!self.counts_znodes(world) || it.znode);
+            let ready = it.session > 0 && (!self.requires_broker_znodes(world) || it.znode);
             if decides && active && ready && it.fenced == Fenced::Heard {
-                go(Kind::Program, "{b} is unfenced", b, with(&|it| it.fenced = Fenced::No));
+                go(StepKind::Program, "{b} is unfenced", b, with(&|it| it.fenced = Fenced::No));
             }
         }
     }
 
-    fn broken(&self, world: &World) -> Option<&'static str> {
+    fn violated_invariant(&self, world: &World) -> Option<&'static str> {
         if world.brokers.iter().any(|it| it.fenced == Fenced::Unheard && it.is_valid()) {
             return Some("I6: others lead the partitions of a broker that believes in its lease");
         }
@@ -316,14 +336,14 @@ impl Model for Leases {
         None
     }
 
-    fn good(&self, world: &World) -> bool {
-        let active = world.stage == Stage::Taken;
+    fn is_healthy(&self, world: &World) -> bool {
+        let active = world.stage == SwitchStage::Taken;
         let well = |it: &Broker| it.is_valid() && it.fenced == Fenced::No && it.session > 0;
         active && world.brokers.iter().all(|it| well(it) && it.follows_t)
     }
 
-    fn reached(&self, world: &World) -> u8 {
-        1 + u8::from(world.stage == Stage::Taken)
+    fn newest_generation(&self, world: &World) -> u8 {
+        1 + u8::from(world.stage == SwitchStage::Taken)
     }
 
     fn canonical(&self, world: &World) -> World {
@@ -348,20 +368,25 @@ const MUTANTS: [Mutant; 6] = [
 pub(crate) fn run(report: &mut Report) {
     let rules = Rules::new();
     for (to_ensemble, name) in [(true, "to ZooKeeper"), (false, "to raft")] {
-        let lossy = Leases { to_ensemble, faults: 2, calm: false, rules };
-        report.one("leases", &format!("{name}, heartbeats lost, 2 cuts"), "", &lossy);
-        let calm = Leases { to_ensemble, faults: 0, calm: true, rules };
-        report.one("leases", &format!("{name}, nobody fails: nobody may notice"), "", &calm);
+        let lossy = LeaseModel { to_ensemble, faults: 2, calm: false, rules };
+        report.check_model("leases", &format!("{name}, heartbeats lost, 2 cuts"), "", &lossy);
+        let calm = LeaseModel { to_ensemble, faults: 0, calm: true, rules };
+        report.check_model(
+            "leases",
+            &format!("{name}, nobody fails: nobody may notice"),
+            "",
+            &calm,
+        );
     }
     for (name, calm, mutate, expected) in MUTANTS {
         let mut rules = Rules::new();
         mutate(&mut rules);
         let faults = if calm { 0 } else { 2 };
-        report.one(
+        report.check_model(
             "leases, mutant",
             name,
             expected,
-            &Leases { to_ensemble: true, faults, calm, rules },
+            &LeaseModel { to_ensemble: true, faults, calm, rules },
         );
     }
 }

@@ -49,10 +49,12 @@ impl Client {
 
     /// Creates ACLs, DENY ACLs first, so that a partial failure does not grant too much access.
     pub async fn create_acls(&mut self, acls: &[AclBinding]) -> Result<()> {
-        for acls in ordered(acls, Permission::Deny).chunks(ACLS_PER_REQUEST) {
+        for acls in ordered_creations(acls, Permission::Deny).chunks(ACLS_PER_REQUEST) {
             let request = CreateAclsRequest { creations: acls.to_vec() };
             let response = self
-                .administer(&request, |it| it.results.first().map_or(0, |it| it.error_code))
+                .route_to_controller(&request, |it| {
+                    it.results.first().map_or(0, |it| it.error_code)
+                })
                 .await?;
             for result in response.results {
                 check("cannot create ACLs", result.error_code, result.error_message.as_deref())?;
@@ -72,10 +74,12 @@ impl Client {
             operation: acl.operation,
             permission_type: acl.permission_type,
         };
-        for acls in ordered(acls, Permission::Allow).chunks(ACLS_PER_REQUEST) {
+        for acls in ordered_creations(acls, Permission::Allow).chunks(ACLS_PER_REQUEST) {
             let request = DeleteAclsRequest { filters: acls.iter().cloned().map(filter).collect() };
             let response = self
-                .administer(&request, |it| it.filter_results.first().map_or(0, |it| it.error_code))
+                .route_to_controller(&request, |it| {
+                    it.filter_results.first().map_or(0, |it| it.error_code)
+                })
                 .await?;
             for result in response.filter_results {
                 check("cannot delete ACLs", result.error_code, result.error_message.as_deref())?;
@@ -88,7 +92,7 @@ impl Client {
     }
 }
 
-fn ordered(acls: &[AclBinding], first: Permission) -> Vec<AclCreation> {
+fn ordered_creations(acls: &[AclBinding], first: Permission) -> Vec<AclCreation> {
     let mut creations: Vec<AclCreation> = acls.iter().map(acl_creation).collect();
     creations.sort_by_key(|it| it.permission_type != first.code());
     creations
@@ -96,7 +100,7 @@ fn ordered(acls: &[AclBinding], first: Permission) -> Vec<AclCreation> {
 
 /// An ACL as the protocol encodes it.
 pub fn acl_creation(acl: &AclBinding) -> AclCreation {
-    let [resource_name, principal, host] = acl.texts().map(Str::from);
+    let [resource_name, principal, host] = acl.string_fields().map(Str::from);
     AclCreation {
         resource_type: acl.pattern.resource_type.code(),
         resource_name,

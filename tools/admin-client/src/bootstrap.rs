@@ -23,7 +23,7 @@ impl Bootstrap {
     }
 
     /// Returns the same credentials with other bootstrap servers of the cluster.
-    pub fn at(&self, servers: impl Into<String>) -> Self {
+    pub fn with_servers(&self, servers: impl Into<String>) -> Self {
         Self::new(servers, &self.credentials)
     }
 }

@@ -149,7 +149,7 @@ impl Client {
                 let code = |response: &IncrementalAlterConfigsResponse| {
                     response.responses.first().map_or(0, |it| it.error_code)
                 };
-                self.administer(&request, code).await?
+                self.route_to_controller(&request, code).await?
             }
         };
         let result = response.responses.first().context("the broker returned an empty response")?;

@@ -71,16 +71,17 @@ impl Connection {
     /// setup and to every request.
     pub async fn open(address: &str, credentials: &Credentials, timeout: Duration) -> Result<Self> {
         let unreachable = |source| ClientError::Unreachable { address: address.into(), source };
-        let resolved = within(timeout, lookup_host(address)).await.map_err(unreachable)?.collect();
+        let resolved =
+            io_timeout(timeout, lookup_host(address)).await.map_err(unreachable)?.collect();
         let mut connection =
-            Self::first_responding(address, resolved, credentials, timeout).await?;
+            Self::connect_to_first_responding(address, resolved, credentials, timeout).await?;
         connection.authenticate().await?;
         Ok(connection)
     }
 
     /// Connects to the first IP address of a host name that responds to a request. A TCP connection
     /// is not enough, because a hung broker still accepts it.
-    async fn first_responding(
+    async fn connect_to_first_responding(
         address: &str,
         resolved: Vec<SocketAddr>,
         credentials: &Credentials,
@@ -114,14 +115,15 @@ impl Connection {
         timeout: Duration,
     ) -> Result<Self> {
         let unreachable = |source| ClientError::Unreachable { address: address.into(), source };
-        let stream = within(timeout, TcpStream::connect(resolved)).await.map_err(unreachable)?;
+        let stream =
+            io_timeout(timeout, TcpStream::connect(resolved)).await.map_err(unreachable)?;
         stream.set_nodelay(true).map_err(unreachable)?;
         let stream = match &credentials.tls {
             None => stream.into(),
             Some(tls) => {
                 let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
                 let handshake = Box::pin(tls.connect(host.trim_matches(['[', ']']), stream));
-                within(timeout, handshake).await.map_err(|error| {
+                io_timeout(timeout, handshake).await.map_err(|error| {
                     let reason = error.to_string();
                     match error.kind() {
                         io::ErrorKind::InvalidData => rejected(address, &reason),
@@ -278,7 +280,7 @@ impl Connection {
         let frame =
             kafka::encode_request(self.correlation_id, Some(CLIENT_ID.into()), request, version)
                 .map_err(|source| ClientError::Encode { address: self.address.clone(), source })?;
-        let answer = within(self.timeout, self.round_trip(&frame.to_bytes())).await;
+        let answer = io_timeout(self.timeout, self.round_trip(&frame.to_bytes())).await;
         answer.map_err(|source| ClientError::Unreachable { address: self.address.clone(), source })
     }
 
@@ -315,7 +317,10 @@ fn rejected(address: &str, reason: &str) -> ClientError {
     ClientError::Authentication { address: address.into(), reason }
 }
 
-async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+async fn io_timeout<T>(
+    limit: Duration,
+    work: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
     match tokio::time::timeout(limit, work).await {
         Ok(result) => result,
         Err(_) => Err(io::Error::new(
@@ -333,7 +338,7 @@ mod tests {
     use crate::{Client, WaitPolicy};
 
     #[tokio::test]
-    async fn an_address_that_hangs_does_not_hide_the_next_one() {
+    async fn an_unresponsive_address_does_not_block_the_next_one() {
         let hung = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let working = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let resolved = vec![hung.local_addr().unwrap(), working.local_addr().unwrap()];
@@ -346,7 +351,7 @@ mod tests {
             stream
         };
         let open = async {
-            Connection::first_responding(
+            Connection::connect_to_first_responding(
                 "name:1",
                 resolved,
                 &Credentials::default(),
@@ -359,7 +364,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn connecting_ends_at_the_limit_of_the_caller() {
+    async fn connecting_respects_the_callers_timeout() {
         let hung = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let bootstrap = format!("PLAINTEXT://{}", hung.local_addr().unwrap());
         let policy = WaitPolicy::new(Duration::from_millis(40), |_| {});

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
-use crate::wait::{Wait, WaitPolicy};
+use crate::wait::{RetryState, WaitPolicy};
 use crate::words::plural;
 use crate::{Client, PartitionName};
 
@@ -16,20 +16,24 @@ const SIZES_INTERVAL: Duration = Duration::from_secs(2);
 const SIZES_BACKOFF: Duration = Duration::from_millis(500);
 
 /// The IDs of the brokers whose replicas are still catching up, by partition.
-pub type Behind = BTreeMap<PartitionName, Vec<i32>>;
+pub type LaggingReplicas = BTreeMap<PartitionName, Vec<i32>>;
 
-/// Tracks the progress of replicas that are catching up.
 #[derive(Debug)]
-pub struct Copies {
-    wait: Wait,
+pub struct CatchUpTracker {
+    wait: RetryState,
     fewest: usize,
     bytes: u64,
     measured_at: Instant,
 }
 
-impl Copies {
+impl CatchUpTracker {
     pub fn new(wait_policy: &WaitPolicy) -> Self {
-        Self { wait: wait_policy.wait(), fewest: usize::MAX, bytes: 0, measured_at: Instant::now() }
+        Self {
+            wait: wait_policy.start(),
+            fewest: usize::MAX,
+            bytes: 0,
+            measured_at: Instant::now(),
+        }
     }
 
     /// The total size in bytes of the lagging replicas, as last measured.
@@ -38,26 +42,30 @@ impl Copies {
     }
 
     /// Checks the replicas in `behind` for progress. Fails if there was none within the timeout.
-    pub async fn check_progress(&mut self, client: &mut Client, behind: &Behind) -> Result<()> {
+    pub async fn check_progress(
+        &mut self,
+        client: &mut Client,
+        behind: &LaggingReplicas,
+    ) -> Result<()> {
         if behind.len() < self.fewest {
             (self.fewest, self.bytes) = (behind.len(), 0);
-            self.wait.moved();
+            self.wait.record_progress();
         } else if self.wait.waited() >= SIZES_INTERVAL
             && self.measured_at.elapsed() >= SIZES_BACKOFF
         {
-            let bytes = size(client, behind).await;
+            let bytes = lagging_bytes(client, behind).await;
             self.measured_at = Instant::now();
             if bytes > self.bytes {
                 self.bytes = bytes;
-                self.wait.moved();
+                self.wait.record_progress();
             }
         }
-        self.wait.still_waiting(&describe(behind))
+        self.wait.record_stall(&describe(behind))
     }
 }
 
 /// The total size of the lagging replicas. A broker that does not respond counts as zero.
-async fn size(client: &Client, behind: &Behind) -> u64 {
+async fn lagging_bytes(client: &Client, behind: &LaggingReplicas) -> u64 {
     let brokers: BTreeSet<i32> = behind.values().flatten().copied().collect();
     let mut total = 0;
     for (broker, disks) in client.disks_of(&Vec::from_iter(brokers)).await {
@@ -68,7 +76,7 @@ async fn size(client: &Client, behind: &Behind) -> u64 {
 }
 
 /// Describes a lagging partition and the brokers that are catching up, for a progress message.
-fn describe(behind: &Behind) -> String {
+fn describe(behind: &LaggingReplicas) -> String {
     let Some(((topic, partition), brokers)) = behind.first_key_value() else {
         return String::new();
     };

@@ -18,9 +18,9 @@ impl Client {
             return self.alter_configs(&resource, &[change]).await;
         }
         self.alter_configs(&Resource::broker(broker), &[change]).await?;
-        let mut wait = self.wait_policy.wait();
+        let mut wait = self.wait_policy.start();
         while cordoned && !self.is_cordoned(broker).await? {
-            wait.still_waiting(&format!("broker {broker} does not report {KEY}"))?;
+            wait.record_stall(&format!("broker {broker} does not report {KEY}"))?;
             tokio::time::sleep(crate::routing::RETRY_INTERVAL).await;
         }
         Ok(())

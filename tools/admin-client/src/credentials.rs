@@ -143,7 +143,7 @@ impl Credentials {
 
     /// Converts the credentials to librdkafka settings, which contain secrets. Key stores become
     /// PEM, because librdkafka cannot read JKS.
-    pub fn librdkafka(&self) -> Vec<(String, String)> {
+    pub fn to_librdkafka_settings(&self) -> Vec<(String, String)> {
         let mut settings = vec![(PROTOCOL, self.protocol().to_owned())];
         if let Some(connector) = &self.tls {
             let pem = connector.pem();
@@ -151,7 +151,7 @@ impl Credentials {
             settings.push(("ssl.endpoint.identification.algorithm", algorithm.into()));
             // Pass the CA certificates explicitly, because a statically linked OpenSSL cannot find
             // the system's.
-            let authorities = Some(connector.authorities()).filter(|it| !it.is_empty());
+            let authorities = Some(connector.trusted_pem()).filter(|it| !it.is_empty());
             settings.extend(authorities.map(|it| ("ssl.ca.pem", it)));
             if let Some((chain, key)) = pem.identity {
                 settings.extend([("ssl.certificate.pem", chain), ("ssl.key.pem", key)]);
@@ -190,10 +190,10 @@ mod tests {
     }
 
     #[test]
-    fn librdkafka_gets_the_authorities_of_the_system() {
+    fn librdkafka_uses_the_system_ca_certificates() {
         let credentials = load(&[(PROTOCOL, "SSL")]).unwrap();
-        let passed = BTreeMap::from_iter(credentials.librdkafka()).remove("ssl.ca.pem");
-        assert_eq!(passed.unwrap_or_default(), credentials.tls.unwrap().authorities());
+        let passed = BTreeMap::from_iter(credentials.to_librdkafka_settings()).remove("ssl.ca.pem");
+        assert_eq!(passed.unwrap_or_default(), credentials.tls.unwrap().trusted_pem());
     }
 
     #[test]
@@ -221,7 +221,11 @@ mod tests {
             ("linger.ms", "5"),
         ])
         .unwrap();
-        assert!(credentials.librdkafka().contains(&("sasl.password".into(), "s3 cret".into())));
+        assert!(
+            credentials
+                .to_librdkafka_settings()
+                .contains(&("sasl.password".into(), "s3 cret".into()))
+        );
         assert_eq!(credentials.ignored_keys, ["linger.ms"]);
         assert!(!format!("{credentials:?}").contains("s3 cret"));
     }

@@ -20,7 +20,7 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The activity of the producer or consumer that is being monitored.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Work {
+pub enum ClientActivity {
     /// Producing to a topic.
     Write { topic: String },
     /// Consuming from a topic.
@@ -31,50 +31,50 @@ impl Client {
     /// Monitors a producer or consumer in this process. If it stalls, reports the cause, and
     /// returns that cause once the timeout expires. `progress` returns a value that changes with
     /// any progress, or `None` if no work is pending.
-    pub async fn watch(
+    pub async fn watch_for_stall(
         &mut self,
-        work: &Work,
+        work: &ClientActivity,
         progress: impl Fn() -> Option<u64>,
     ) -> anyhow::Error {
-        let mut wait = self.wait_policy.wait();
+        let mut wait = self.wait_policy.start();
         let mut last = None;
         loop {
             tokio::time::sleep(WATCH_INTERVAL).await;
             let now = progress();
             if now.is_none() || now != last {
                 last = now;
-                wait = self.wait_policy.wait();
+                wait = self.wait_policy.start();
             }
             if wait.waited() < LONG_WAIT {
                 continue;
             }
             match self.diagnose_topic(work).await {
                 Some(reason) => {
-                    if let Err(error) = wait.still_waiting(&reason) {
+                    if let Err(error) = wait.record_stall(&reason) {
                         return error;
                     }
                 }
                 // No problem was found, so restart the timeout: a consumer of an idle topic may
                 // wait indefinitely.
-                None => wait = self.wait_policy.wait(),
+                None => wait = self.wait_policy.start(),
             }
         }
     }
 
-    async fn diagnose_topic(&mut self, work: &Work) -> Option<String> {
-        let (Work::Write { topic } | Work::Read { topic }) = work;
-        let Some(metadata) = self.metadata_now(topic).await else {
+    async fn diagnose_topic(&mut self, work: &ClientActivity) -> Option<String> {
+        let (ClientActivity::Write { topic } | ClientActivity::Read { topic }) = work;
+        let Some(metadata) = self.try_metadata(topic).await else {
             return Some("no broker is reachable".into());
         };
         let found = metadata.topics.first()?;
         let code = ErrorCode::from(found.error_code);
         if let Some(partition) = found.partitions.iter().find(|it| it.leader_id < 0) {
-            return Some(without_leader(topic, partition));
+            return Some(describe_leaderless(topic, partition));
         }
-        if matches!(work, Work::Read { .. }) {
+        if matches!(work, ClientActivity::Read { .. }) {
             return (code != ErrorCode::None).then(|| format!("topic '{topic}': {code}"));
         }
-        if let Some(problem) = self.too_few_in_sync(found).await {
+        if let Some(problem) = self.diagnose_min_isr(found).await {
             return Some(problem);
         }
         let problem = self.diagnose_controllers().await;
@@ -88,7 +88,7 @@ impl Client {
 
     /// Why a group has no coordinator, or why its coordinator cannot write to the offsets topic.
     pub async fn diagnose_group(&mut self, group: &str) -> Option<String> {
-        let Some(metadata) = self.metadata_now(OFFSETS_TOPIC).await else {
+        let Some(metadata) = self.try_metadata(OFFSETS_TOPIC).await else {
             return Some("no broker is reachable".into());
         };
         let brokers = metadata.brokers.len();
@@ -96,7 +96,7 @@ impl Client {
         if topic.error_code != 0 {
             let key = "offsets.topic.replication.factor";
             let resource = Resource::broker(self.brokers().next()?);
-            let wanted = self.number_of(&resource, key).await?;
+            let wanted = self.numeric_config(&resource, key).await?;
             return match brokers < wanted {
                 true => Some(format!(
                     "group '{group}' has no coordinator: {key} is {wanted}, but the cluster has \
@@ -107,20 +107,20 @@ impl Client {
             };
         }
         let count = i32::try_from(topic.partitions.len()).ok().filter(|it| *it > 0)?;
-        let partition = partition_of(group, count);
+        let partition = offsets_partition_of(group, count);
         let partitions = topic.partitions.into_iter().filter(|it| it.partition_index == partition);
         let topic = MetadataResponseTopic { partitions: partitions.collect(), ..topic };
         let problem = match topic.partitions.first().filter(|it| it.leader_id < 0) {
-            Some(partition) => without_leader(OFFSETS_TOPIC, partition),
-            None => self.too_few_in_sync(&topic).await?,
+            Some(partition) => describe_leaderless(OFFSETS_TOPIC, partition),
+            None => self.diagnose_min_isr(&topic).await?,
         };
         Some(format!("the coordinator of group '{group}' is unavailable: {problem}"))
     }
 
-    async fn too_few_in_sync(&mut self, topic: &MetadataResponseTopic) -> Option<String> {
+    async fn diagnose_min_isr(&mut self, topic: &MetadataResponseTopic) -> Option<String> {
         let name = topic.name.as_deref().unwrap_or_default();
         let fewest = topic.partitions.iter().min_by_key(|it| it.isr_nodes.len())?;
-        let needed = self.number_of(&Resource::topic(name), "min.insync.replicas").await?;
+        let needed = self.numeric_config(&Resource::topic(name), "min.insync.replicas").await?;
         let in_sync = fewest.isr_nodes.len();
         (in_sync < needed).then(|| {
             let replicas = if in_sync == 1 { "replica" } else { "replicas" };
@@ -151,20 +151,20 @@ impl Client {
         (!active).then(|| "no controller is active; run `janus status` for details".into())
     }
 
-    async fn metadata_now(&mut self, topic: &str) -> Option<MetadataResponse> {
+    async fn try_metadata(&mut self, topic: &str) -> Option<MetadataResponse> {
         let topics = [topic.to_owned()];
         let asked = tokio::time::timeout(RESPONSE_TIMEOUT, self.metadata(Some(&topics))).await;
         asked.ok()?.ok()
     }
 
-    async fn number_of(&mut self, resource: &Resource, key: &str) -> Option<usize> {
+    async fn numeric_config(&mut self, resource: &Resource, key: &str) -> Option<usize> {
         let asked = tokio::time::timeout(RESPONSE_TIMEOUT, self.describe_configs(resource)).await;
         let configs = asked.ok()?.ok()?;
         configs.iter().find(|it| &*it.name == key)?.value.as_deref()?.parse().ok()
     }
 }
 
-fn without_leader(topic: &str, partition: &MetadataResponsePartition) -> String {
+fn describe_leaderless(topic: &str, partition: &MetadataResponsePartition) -> String {
     let replicas: Vec<String> = partition.replica_nodes.iter().map(i32::to_string).collect();
     let brokers = if replicas.len() == 1 { "broker" } else { "brokers" };
     format!(
@@ -175,7 +175,7 @@ fn without_leader(topic: &str, partition: &MetadataResponsePartition) -> String 
 }
 
 /// The group's `__consumer_offsets` partition, from Java's `hashCode` of the group ID, as in Kafka.
-fn partition_of(group: &str, partitions: i32) -> i32 {
+fn offsets_partition_of(group: &str, partitions: i32) -> i32 {
     let hash = group
         .encode_utf16()
         .fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)));
@@ -188,11 +188,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_is_kept_where_kafka_keeps_it() {
+    fn a_group_maps_to_the_same_offsets_partition_as_in_kafka() {
         // "billing".hashCode() is -109829509, "a".hashCode() is 97 in Java.
-        assert_eq!(partition_of("billing", 50), 9);
-        assert_eq!(partition_of("a", 50), 47);
+        assert_eq!(offsets_partition_of("billing", 50), 9);
+        assert_eq!(offsets_partition_of("a", 50), 47);
         // Java's `hashCode` of this string is `i32::MIN`, which has no absolute value.
-        assert_eq!(partition_of("polygenelubricants", 50), 0);
+        assert_eq!(offsets_partition_of("polygenelubricants", 50), 0);
     }
 }

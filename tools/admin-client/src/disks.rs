@@ -16,7 +16,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A broker's disk usage, over all its log directories.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Disks {
+pub struct DiskUsage {
     /// The size of each replica, in bytes.
     pub replicas: BTreeMap<PartitionName, u64>,
     /// Free and total bytes of the directory with the least free space. `None` if not reported.
@@ -25,7 +25,7 @@ pub struct Disks {
     pub failed: Vec<PathBuf>,
 }
 
-impl Disks {
+impl DiskUsage {
     /// The total size of the broker's replicas, in bytes.
     pub fn size(&self) -> u64 {
         self.replicas.values().sum()
@@ -60,16 +60,16 @@ impl Disks {
 
 impl Client {
     /// Fetches every broker's disk usage concurrently. Omits brokers that do not respond.
-    pub async fn disks_by_broker(&self) -> BTreeMap<i32, Disks> {
+    pub async fn disks_by_broker(&self) -> BTreeMap<i32, DiskUsage> {
         let all: Vec<i32> = self.brokers().collect();
         self.disks_of(&all).await
     }
 
     /// Like [`Self::disks_by_broker`], for the given brokers.
-    pub(crate) async fn disks_of(&self, brokers: &[i32]) -> BTreeMap<i32, Disks> {
+    pub(crate) async fn disks_of(&self, brokers: &[i32]) -> BTreeMap<i32, DiskUsage> {
         let requests: Vec<_> = brokers.iter().map(|id| self.probe(*id, EVERYTHING)).collect();
         let responses = futures::future::join_all(requests).await.into_iter().flatten();
-        responses.filter_map(|(id, response)| Some((id, Disks::of(response).ok()?))).collect()
+        responses.filter_map(|(id, response)| Some((id, DiskUsage::of(response).ok()?))).collect()
     }
 
     /// Sends a request on a new connection, so that a hung broker is detected by the short

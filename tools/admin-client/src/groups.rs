@@ -20,7 +20,7 @@ use crate::Destination::GroupCoordinator;
 use crate::routing::check_ready;
 use crate::{
     Client, ClientError, EARLIEST, Isolation, LATEST, OFFSETS_TOPIC, PartitionName, Position,
-    Routed, check,
+    RoutedResponse, check,
 };
 
 /// A group, its members and its offsets.
@@ -53,7 +53,7 @@ pub struct Member {
     pub client_id: String,
     pub host: String,
     /// The partitions assigned to the member.
-    #[serde(serialize_with = "as_names")]
+    #[serde(serialize_with = "serialize_partition_names")]
     pub partitions: Vec<PartitionName>,
     /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
@@ -71,7 +71,7 @@ pub struct Reconciliation {
     /// The member epoch.
     pub epoch: i32,
     /// The member's target assignment.
-    #[serde(serialize_with = "as_names")]
+    #[serde(serialize_with = "serialize_partition_names")]
     pub target_partitions: Vec<PartitionName>,
 }
 
@@ -95,7 +95,7 @@ pub type GroupOffsets = BTreeMap<PartitionName, i64>;
 
 /// A group's offsets before and after a reset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Reset {
+pub struct OffsetReset {
     /// The committed offsets before the reset. Omits partitions that had none.
     pub before: GroupOffsets,
     /// The new offsets, clamped to the log's start and end offsets.
@@ -105,7 +105,7 @@ pub struct Reset {
 impl Client {
     /// Every group by its ID, with the ID of its coordinator.
     pub async fn list_groups(&mut self) -> Result<BTreeMap<String, (i32, ListedGroup)>> {
-        let mut wait = self.wait_policy.wait();
+        let mut wait = self.wait_policy.start();
         loop {
             match self.try_list_groups().await {
                 Ok(groups) => return Ok(groups),
@@ -116,7 +116,7 @@ impl Client {
 
     /// Queries every broker, because each lists only the groups that it coordinates.
     async fn try_list_groups(&mut self) -> Result<BTreeMap<String, (i32, ListedGroup)>> {
-        let coordinators = self.coordinators(OFFSETS_TOPIC).await?;
+        let coordinators = self.coordinator_epochs(OFFSETS_TOPIC).await?;
         let mut all = BTreeMap::new();
         for broker in Vec::from_iter(self.brokers()) {
             let listed = self.call_broker(broker, &ListGroupsRequest::default()).await?;
@@ -125,7 +125,7 @@ impl Client {
             check(format!("cannot list the groups of broker {broker}"), code, None)?;
             all.extend(listed.groups.into_iter().map(|it| (it.group_id.to_string(), (broker, it))));
         }
-        self.check_unmoved(OFFSETS_TOPIC, &coordinators).await.map(|()| all)
+        self.check_coordinators_unchanged(OFFSETS_TOPIC, &coordinators).await.map(|()| all)
     }
 
     /// Finds a group's coordinator, and waits until it has loaded the group.
@@ -136,7 +136,7 @@ impl Client {
     async fn call_describe_groups(
         &mut self,
         group: &str,
-    ) -> Result<Routed<DescribeGroupsResponse>> {
+    ) -> Result<RoutedResponse<DescribeGroupsResponse>> {
         let request = DescribeGroupsRequest { groups: vec![group.into()], ..Default::default() };
         let code = |it: &DescribeGroupsResponse| it.groups.first().map_or(0, |it| it.error_code);
         self.route(GroupCoordinator(group), &request, code).await
@@ -183,7 +183,7 @@ impl Client {
             ConsumerGroupDescribeRequest { group_ids: vec![group.into()], ..Default::default() };
         let code =
             |it: &ConsumerGroupDescribeResponse| it.groups.first().map_or(0, |it| it.error_code);
-        let Routed { broker: coordinator, response, .. } = match self
+        let RoutedResponse { broker: coordinator, response, .. } = match self
             .route(GroupCoordinator(group), &request, code)
             .await
         {
@@ -243,7 +243,8 @@ impl Client {
     }
 
     async fn describe_classic_group(&mut self, group: &str) -> Result<Group> {
-        let Routed { broker: coordinator, response, .. } = self.call_describe_groups(group).await?;
+        let RoutedResponse { broker: coordinator, response, .. } =
+            self.call_describe_groups(group).await?;
         let found = response
             .groups
             .into_iter()
@@ -260,7 +261,7 @@ impl Client {
             id: member.member_id.to_string(),
             client_id: member.client_id.to_string(),
             host: member.client_host.to_string(),
-            partitions: assigned(member.member_assignment.clone()),
+            partitions: decode_assignment(member.member_assignment.clone()),
             instance_id: member.group_instance_id.as_deref().map(str::to_owned),
             reconciliation: None,
         });
@@ -310,9 +311,9 @@ impl Client {
         topic: &str,
         partition: Option<i32>,
         position: Position,
-    ) -> Result<Reset> {
+    ) -> Result<OffsetReset> {
         let mut metadata = self.metadata(Some(&[topic.to_owned()])).await?;
-        narrow(&mut metadata, topic, partition)?;
+        restrict_to_partition(&mut metadata, topic, partition)?;
         let before = self.committed_offsets(group).await?;
         let first = self.all_offsets(&metadata, EARLIEST, Isolation::Uncommitted).await?;
         let end = self.all_offsets(&metadata, LATEST, Isolation::Uncommitted).await?;
@@ -340,7 +341,7 @@ impl Client {
             };
             after.insert(name, target.clamp(first, end));
         }
-        Ok(Reset { before, after })
+        Ok(OffsetReset { before, after })
     }
 
     /// Commits offsets on behalf of an empty group.
@@ -395,7 +396,7 @@ impl Client {
         let existed = before.iter().any(|it| it.error_code == 0 && it.group_state != "Dead");
         // DescribeGroups does not find a group of the consumer protocol.
         let existed = existed || matches!(self.describe_consumer_group(group).await, Ok(Some(_)));
-        let Routed { response, is_repeated, .. } =
+        let RoutedResponse { response, is_repeated, .. } =
             self.route(GroupCoordinator(group), &request, code).await?;
         let result = response.results.first().context("the response does not include the group")?;
         if is_repeated && existed && result.error_code == ErrorCode::GroupIdNotFound.code() {
@@ -406,7 +407,7 @@ impl Client {
 }
 
 /// Decodes a member's assignment. Empty if it does not use the consumer protocol.
-fn assigned(bytes: bytes::Bytes) -> Vec<PartitionName> {
+fn decode_assignment(bytes: bytes::Bytes) -> Vec<PartitionName> {
     let Ok(assignment) = ConsumerProtocolAssignment::from_versioned(bytes) else {
         return Vec::new();
     };
@@ -418,20 +419,24 @@ fn assigned(bytes: bytes::Bytes) -> Vec<PartitionName> {
 }
 
 /// Formats partitions as `TOPIC-PARTITION`.
-pub fn names(partitions: &[PartitionName]) -> Vec<String> {
+pub fn partition_names(partitions: &[PartitionName]) -> Vec<String> {
     partitions.iter().map(|(topic, partition)| format!("{topic}-{partition}")).collect()
 }
 
-fn as_names<S: serde::Serializer>(
+fn serialize_partition_names<S: serde::Serializer>(
     partitions: &[PartitionName],
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
-    names(partitions).serialize(serializer)
+    partition_names(partitions).serialize(serializer)
 }
 
 /// Restricts `metadata` to the requested partition, if any. Fails if the topic or partition does
 /// not exist.
-fn narrow(metadata: &mut MetadataResponse, name: &str, partition: Option<i32>) -> Result<()> {
+fn restrict_to_partition(
+    metadata: &mut MetadataResponse,
+    name: &str,
+    partition: Option<i32>,
+) -> Result<()> {
     let topic = metadata.topics.first_mut().context("the response does not include the topic")?;
     check(format!("cannot find topic '{name}'"), topic.error_code, None)?;
     if let Some(partition) = partition {

@@ -33,8 +33,8 @@ impl Backlog {
     }
 
     /// Counts the transaction markers in this unconsumed offset range, given the Fetch response to
-    /// [`request`].
-    pub fn markers(&self, response: &FetchResponse) -> i64 {
+    /// [`fetch_request`].
+    pub fn count_markers(&self, response: &FetchResponse) -> i64 {
         let topics = response.responses.iter();
         let topics = topics.filter(|it| {
             if it.topic.is_empty() {
@@ -56,7 +56,7 @@ impl Backlog {
 
 /// Builds a Fetch request that reads at each committed offset without waiting. The partitions must
 /// be distinct and have the same leader.
-pub fn request(backlogs: &[Backlog]) -> FetchRequest {
+pub fn fetch_request(backlogs: &[Backlog]) -> FetchRequest {
     let partition = |it: &Backlog| FetchPartition {
         partition: it.partition,
         fetch_offset: it.committed,
@@ -103,11 +103,11 @@ impl Client {
         }
         let mut markers = BTreeMap::new();
         for (leader, backlogs) in by_leader {
-            if let Ok(response) = self.call_broker(leader, &request(&backlogs)).await {
+            if let Ok(response) = self.call_broker(leader, &fetch_request(&backlogs)).await {
                 markers.extend(
                     backlogs
                         .iter()
-                        .map(|it| ((it.topic.clone(), it.partition), it.markers(&response))),
+                        .map(|it| ((it.topic.clone(), it.partition), it.count_markers(&response))),
                 );
             }
         }

@@ -42,19 +42,19 @@ pub use acls::acl_creation;
 pub use bootstrap::Bootstrap;
 pub use configs::{Change, Resource, nearest_key};
 pub use connection::{ClientError, Connection};
-pub use copies::{Behind, Copies};
+pub use copies::{CatchUpTracker, LaggingReplicas};
 pub use credentials::{Credentials, CredentialsError};
-pub use diagnosis::Work;
-pub use disks::Disks;
+pub use diagnosis::ClientActivity;
+pub use disks::DiskUsage;
 pub use internal_topics::{OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 pub use keys::partition_of_key;
 pub use offsets::{EARLIEST, Isolation, LATEST, Offsets, PartitionName};
 pub use planner as placement;
 pub use position::Position;
-pub use reassignment::{Elections, Layout, MoveProgress};
-pub use routing::{Destination, Routed};
+pub use reassignment::{ElectionResults, MoveProgress, ReplicaLayout};
+pub use routing::{Destination, RoutedResponse};
 pub use topics::NewTopic;
-pub use wait::{Wait, WaitPolicy};
+pub use wait::{RetryState, WaitPolicy};
 
 /// The request timeout, unless the caller has a lower limit.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -208,7 +208,7 @@ impl Client {
     }
 
     /// Sends a request once to the broker that Metadata names as the controller. It is for health
-    /// checks, which must not wait; commands use [`Self::administer`].
+    /// checks, which must not wait; commands use [`Self::route_to_controller`].
     pub async fn call_controller<R: Request>(&mut self, request: &R) -> Result<R::Response> {
         match self.controller() {
             Some(id) => self.call_broker(id, request).await,

@@ -72,7 +72,7 @@ impl Client {
             self.list_offsets(metadata, timestamp, isolation, ErrorCode::retriable).await?;
         let each = offsets.into_iter().map(|(name, offset)| match offset {
             Ok(offset) => Ok((name, offset)),
-            Err(error) => Err(anyhow!(why_unknown(&name, error))),
+            Err(error) => Err(anyhow!(describe_offset_error(&name, error))),
         });
         each.collect()
     }
@@ -85,14 +85,16 @@ impl Client {
         is_retried: fn(ErrorCode) -> bool,
     ) -> Result<Offsets> {
         let (mut pending, mut offsets) = (leaders(metadata), Offsets::new());
-        let mut wait = self.wait_policy.wait();
+        let mut wait = self.wait_policy.start();
         loop {
-            let asked = self.ask_leaders(&pending, timestamp, isolation, &mut offsets).await;
+            let asked = self.query_leaders(&pending, timestamp, isolation, &mut offsets).await;
             pending.retain(|name, _| offsets.get(name).is_none_or(|it| it.is_err_and(is_retried)));
             let failed = pending.keys().find_map(|name| Some((name, offsets.get(name)?.err()?)));
             let error = match (asked, failed) {
                 (Err(error), _) => error,
-                (Ok(()), Some((name, error))) => NotReady(why_unknown(name, error)).into(),
+                (Ok(()), Some((name, error))) => {
+                    NotReady(describe_offset_error(name, error)).into()
+                }
                 (Ok(()), None) => return Ok(offsets),
             };
             self.prepare_retry(&mut wait, error).await?;
@@ -105,7 +107,7 @@ impl Client {
     }
 
     /// Asks each leader once, and adds its answers to `offsets`.
-    async fn ask_leaders(
+    async fn query_leaders(
         &mut self,
         leaders: &BTreeMap<PartitionName, i32>,
         timestamp: i64,
@@ -162,6 +164,6 @@ fn leaders(metadata: &MetadataResponse) -> BTreeMap<PartitionName, i32> {
     partitions.collect()
 }
 
-fn why_unknown((topic, partition): &PartitionName, error: ErrorCode) -> String {
+fn describe_offset_error((topic, partition): &PartitionName, error: ErrorCode) -> String {
     format!("cannot find the offsets of {topic}-{partition}: {error}")
 }

@@ -29,14 +29,14 @@ pub enum Position {
     "invalid position '{0}'; expected earliest, latest, an offset, +N, -N, -1h (s, m, h, d, w), \
      or a time such as @2026-12-17T08:00, @2026-12-17T08:00Z or @MILLISECONDS"
 )]
-pub struct NoPosition(String);
+pub struct InvalidPosition(String);
 
 impl FromStr for Position {
-    type Err = NoPosition;
+    type Err = InvalidPosition;
 
-    fn from_str(text: &str) -> Result<Self, NoPosition> {
+    fn from_str(text: &str) -> Result<Self, InvalidPosition> {
         let now = UNIX_EPOCH.elapsed().unwrap_or_default();
-        parse(text, now).ok_or_else(|| NoPosition(text.to_owned()))
+        parse(text, now).ok_or_else(|| InvalidPosition(text.to_owned()))
     }
 }
 
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_without_a_zone_is_that_of_this_machine() {
+    fn a_time_without_a_zone_is_local_time() {
         let local = time_ms("2026-12-17T08:00").unwrap();
         let midnight = time_ms("2026-12-17").unwrap();
         assert_eq!(local - midnight, 8 * 3600 * 1000);

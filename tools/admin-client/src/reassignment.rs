@@ -16,7 +16,7 @@ use kafka::messages::{
     ListPartitionReassignmentsRequest, MetadataResponse, UnregisterBrokerRequest,
 };
 
-use crate::copies::Copies;
+use crate::copies::CatchUpTracker;
 use crate::placement::{self, Availability, Brokers, Placement, Sizes};
 use crate::propagation::PROPAGATION_MAX;
 use crate::{ADMIN_TIMEOUT_MS, Client, PartitionName, check};
@@ -28,7 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The current replica assignment, and the brokers that can take replicas.
 #[derive(Clone, Debug, Default)]
-pub struct Layout {
+pub struct ReplicaLayout {
     /// The replica assignment of each partition of the requested topics, or of all topics.
     pub partitions: Vec<Placement>,
     /// The registered brokers. [`Client::inspect_brokers`] excludes the cordoned ones.
@@ -51,14 +51,14 @@ pub struct MoveProgress {
 
 /// The result of preferred leader elections.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Elections {
+pub struct ElectionResults {
     /// The number of partitions whose leader changed.
     pub elected: usize,
     /// The errors of the failed elections, such as a preferred leader that is down.
     pub refused: Vec<String>,
 }
 
-impl Layout {
+impl ReplicaLayout {
     fn of(metadata: &MetadataResponse) -> Self {
         let partitions = metadata.topics.iter().flat_map(|topic| {
             let name = topic.name.as_deref().unwrap_or_default();
@@ -89,7 +89,7 @@ impl Layout {
     }
 
     /// The current replicas of the partition that `planned` reassigns.
-    fn current(&self, planned: &Placement) -> &[i32] {
+    fn current_replicas(&self, planned: &Placement) -> &[i32] {
         let key = (&planned.topic, planned.partition);
         let found = self.partitions.binary_search_by(|it| (&it.topic, it.partition).cmp(&key));
         found.map_or(&[][..], |at| &self.partitions[at].replicas)
@@ -97,7 +97,7 @@ impl Layout {
 
     /// The brokers that get a new replica in the `planned` reassignment.
     pub fn added_by(&self, planned: &Placement) -> Vec<i32> {
-        let current = self.current(planned);
+        let current = self.current_replicas(planned);
         planned.replicas.iter().copied().filter(|id| !current.contains(id)).collect()
     }
 
@@ -108,7 +108,8 @@ impl Layout {
 
     /// Whether the `planned` reassignment leaves the partition in fewer racks.
     pub fn loses_rack(&self, planned: &Placement) -> bool {
-        self.brokers.rack_count(&planned.replicas) < self.brokers.rack_count(self.current(planned))
+        self.brokers.rack_count(&planned.replicas)
+            < self.brokers.rack_count(self.current_replicas(planned))
     }
 
     /// The brokers that are down and have replicas.
@@ -123,12 +124,12 @@ impl Layout {
         // Also include reassignments off this broker that are already in progress, for example from
         // an interrupted command. Resubmitting them is idempotent, and makes this command wait for
         // them.
-        moves.extend(self.leave(id).cloned());
+        moves.extend(self.partitions_leaving(id).cloned());
         Ok(moves)
     }
 
     /// The partitions that are being reassigned away from a broker.
-    fn leave(&self, id: i32) -> impl Iterator<Item = &Placement> {
+    fn partitions_leaving(&self, id: i32) -> impl Iterator<Item = &Placement> {
         self.partitions.iter().filter(move |it| {
             let leaving = self.leaving.get(&(it.topic.clone(), it.partition));
             leaving.is_some_and(|leaving| leaving.contains(&id))
@@ -138,7 +139,7 @@ impl Layout {
 
 impl Client {
     /// The replica assignment of some topics, or of all.
-    pub async fn layout(&mut self, topics: Option<&[String]>) -> Result<Layout> {
+    pub async fn layout(&mut self, topics: Option<&[String]>) -> Result<ReplicaLayout> {
         // List reassignments before fetching metadata. In the opposite order, a reassignment that
         // completed in between would leave its removed replicas in the result.
         let moving = self.reassignments(None).await?;
@@ -150,7 +151,7 @@ impl Client {
             let name = topic.name.as_deref().unwrap_or_default();
             check(format!("cannot find topic '{name}'"), topic.error_code, None)?;
         }
-        let mut layout = Layout { adding, ..Layout::of(&metadata) };
+        let mut layout = ReplicaLayout { adding, ..ReplicaLayout::of(&metadata) };
         layout.exclude_removing(leaving);
         for it in self.fenced_brokers().await {
             layout.brokers.register(it.broker_id, it.rack.as_deref(), Availability::Fenced);
@@ -168,7 +169,7 @@ impl Client {
 
     /// Adds the partition sizes and cordoned brokers to `layout`, for planning reassignments.
     /// Returns the running brokers that did not report their sizes.
-    pub async fn inspect_brokers(&mut self, layout: &mut Layout) -> Vec<i32> {
+    pub async fn inspect_brokers(&mut self, layout: &mut ReplicaLayout) -> Vec<i32> {
         let running: Vec<i32> = self.brokers().filter(|id| !layout.brokers.is_down(*id)).collect();
         let (disks, cordoned) =
             futures::future::join(self.disks_of(&running), self.cordoned_among(&running)).await;
@@ -201,9 +202,9 @@ impl Client {
             let mut names: Vec<PartitionName> = some.iter().map(Placement::name).collect();
             self.reassign(some.iter().map(|it| (it.name(), Some(it.replicas.clone())))).await?;
             left -= some.len();
-            let mut copies = Copies::new(&self.wait_policy);
+            let mut copies = CatchUpTracker::new(&self.wait_policy);
             loop {
-                let ongoing = self.moving(some).await?;
+                let ongoing = self.moves_in_progress(some).await?;
                 let partitions_left = left + ongoing.len();
                 progress(MoveProgress { partitions_left, bytes_in_flight: copies.bytes() });
                 if ongoing.is_empty() {
@@ -223,7 +224,7 @@ impl Client {
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
-            self.verify_arrival(some).await?;
+            self.verify_target_replicas(some).await?;
             // Remove replication throttles even if this command set none, because an interrupted
             // command may have left some. In that case ignore errors, because a user who cannot
             // describe configs cannot have set a throttle.
@@ -241,11 +242,11 @@ impl Client {
 
     /// Verifies that the partitions have their target replicas, because a reassignment also ends
     /// when another client cancels or replaces it.
-    async fn verify_arrival(&mut self, moves: &[Placement]) -> Result<()> {
+    async fn verify_target_replicas(&mut self, moves: &[Placement]) -> Result<()> {
         let topics = distinct(moves.iter().map(|it| &it.topic));
         let deadline = Instant::now() + PROPAGATION_MAX;
         loop {
-            let current = Layout::of(&self.metadata(Some(&topics)).await?).partitions;
+            let current = ReplicaLayout::of(&self.metadata(Some(&topics)).await?).partitions;
             let elsewhere = moves.iter().find(|wanted| {
                 let same = |it: &&Placement| {
                     (&it.topic, it.partition) == (&wanted.topic, wanted.partition)
@@ -294,7 +295,7 @@ impl Client {
             topics: topics.collect(),
             ..Default::default()
         };
-        let response = self.administer(&request, |response| response.error_code).await?;
+        let response = self.route_to_controller(&request, |response| response.error_code).await?;
         check(
             "cannot reassign partitions",
             response.error_code,
@@ -312,7 +313,10 @@ impl Client {
     }
 
     /// Those of `moves` that are still in progress, each with its adding replicas.
-    async fn moving(&mut self, moves: &[Placement]) -> Result<BTreeMap<PartitionName, Vec<i32>>> {
+    async fn moves_in_progress(
+        &mut self,
+        moves: &[Placement],
+    ) -> Result<BTreeMap<PartitionName, Vec<i32>>> {
         let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
         for it in moves {
             topics.entry(&it.topic).or_default().push(it.partition);
@@ -330,7 +334,7 @@ impl Client {
         topics: Option<Vec<ListPartitionReassignmentsTopics>>,
     ) -> Result<impl Iterator<Item = (PartitionName, OngoingPartitionReassignment)> + use<>> {
         let request = ListPartitionReassignmentsRequest { timeout_ms: ADMIN_TIMEOUT_MS, topics };
-        let response = self.administer(&request, |response| response.error_code).await?;
+        let response = self.route_to_controller(&request, |response| response.error_code).await?;
         let what = "cannot list partition reassignments";
         check(what, response.error_code, response.error_message.as_deref())?;
         Ok(response.topics.into_iter().flat_map(|topic| {
@@ -347,11 +351,11 @@ impl Client {
         mut progress: impl FnMut(MoveProgress),
     ) -> Result<usize> {
         let mut moved = BTreeSet::new();
-        let mut wait = self.wait_policy.wait();
+        let mut wait = self.wait_policy.start();
         loop {
             let mut layout = self.layout(None).await?;
             let is_left = layout.partitions.iter().all(|it| !it.replicas.contains(&id));
-            if is_left && layout.leave(id).next().is_none() {
+            if is_left && layout.partitions_leaving(id).next().is_none() {
                 return Ok(moved.len());
             }
             // Plan again, because topics created meanwhile may have replicas on the drained broker.
@@ -361,13 +365,13 @@ impl Client {
             self.inspect_brokers(&mut layout).await;
             let moves = layout.plan_drain(id)?;
             if moves.is_empty() {
-                wait.still_waiting("the reassignment has not propagated to all brokers yet")?;
+                wait.record_stall("the reassignment has not propagated to all brokers yet")?;
                 tokio::time::sleep(POLL_INTERVAL).await;
                 continue;
             }
             self.move_partitions(&moves, throttle, &mut progress).await?;
             moved.extend(moves.into_iter().map(|it| (it.topic, it.partition)));
-            wait.moved();
+            wait.record_progress();
         }
     }
 
@@ -375,7 +379,7 @@ impl Client {
     pub async fn elect_preferred_leaders(
         &mut self,
         topics: Option<&[String]>,
-    ) -> Result<Elections> {
+    ) -> Result<ElectionResults> {
         let wanted =
             match topics {
                 None => None,
@@ -396,9 +400,9 @@ impl Client {
             topic_partitions: wanted.map(Iterator::collect),
             timeout_ms: ADMIN_TIMEOUT_MS,
         };
-        let response = self.administer(&request, |response| response.error_code).await?;
+        let response = self.route_to_controller(&request, |response| response.error_code).await?;
         check("cannot elect preferred leaders", response.error_code, None)?;
-        let mut elections = Elections::default();
+        let mut elections = ElectionResults::default();
         for topic in &response.replica_election_results {
             for it in &topic.partition_result {
                 match ErrorCode::from(it.error_code) {
@@ -421,7 +425,7 @@ impl Client {
     /// Unregisters a decommissioned broker.
     pub async fn unregister_broker(&mut self, broker_id: i32) -> Result<()> {
         let request = UnregisterBrokerRequest { broker_id };
-        let response = self.administer(&request, |response| response.error_code).await?;
+        let response = self.route_to_controller(&request, |response| response.error_code).await?;
         let what = format!("cannot unregister broker {broker_id}");
         check(what, response.error_code, response.error_message.as_deref())
     }
@@ -443,10 +447,11 @@ mod tests {
             replicas: replicas.to_vec(),
         };
         // A replica is being reassigned from broker 4 to broker 5.
-        let mut layout = Layout { partitions: vec![of(&[1, 2, 5, 4])], ..Layout::default() };
+        let mut layout =
+            ReplicaLayout { partitions: vec![of(&[1, 2, 5, 4])], ..ReplicaLayout::default() };
         layout.exclude_removing(BTreeMap::from([(("orders".into(), 0), vec![4])]));
         assert_eq!(layout.partitions, [of(&[1, 2, 5])]);
-        assert_eq!(layout.leave(4).cloned().collect::<Vec<_>>(), [of(&[1, 2, 5])]);
-        assert_eq!(layout.leave(5).next(), None);
+        assert_eq!(layout.partitions_leaving(4).cloned().collect::<Vec<_>>(), [of(&[1, 2, 5])]);
+        assert_eq!(layout.partitions_leaving(5).next(), None);
     }
 }

@@ -10,7 +10,7 @@ use anyhow::{Context, Error, Result, bail};
 use kafka::messages::FindCoordinatorRequest;
 use kafka::{ErrorCode, Request};
 
-use crate::{ACL_ADVICE, Client, ClientError, LONG_WAIT, Wait, check};
+use crate::{ACL_ADVICE, Client, ClientError, LONG_WAIT, RetryState, check};
 
 pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const LONG_RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -33,7 +33,7 @@ pub enum Destination<'a> {
 
 /// The response of the broker that had the role.
 #[derive(Debug)]
-pub struct Routed<T> {
+pub struct RoutedResponse<T> {
     pub broker: i32,
     pub response: T,
     /// Whether an earlier attempt was sent. It may have been applied despite its failure. So an
@@ -85,8 +85,8 @@ impl Client {
         destination: Destination<'_>,
         request: &R,
         code: impl Fn(&R::Response) -> i16,
-    ) -> Result<Routed<R::Response>> {
-        let (mut wait, mut is_repeated) = (self.wait_policy.wait(), false);
+    ) -> Result<RoutedResponse<R::Response>> {
+        let (mut wait, mut is_repeated) = (self.wait_policy.start(), false);
         loop {
             let broker = self.connect_to(destination, &mut wait).await?;
             let response = match broker {
@@ -97,7 +97,7 @@ impl Client {
                 check_ready(code(&response), || destination.why_unavailable()).map(|()| response)
             });
             match response {
-                Ok(response) => return Ok(Routed { broker, response, is_repeated }),
+                Ok(response) => return Ok(RoutedResponse { broker, response, is_repeated }),
                 Err(error) => self.prepare_retry_to(destination, &mut wait, error).await?,
             }
             is_repeated = true;
@@ -105,7 +105,7 @@ impl Client {
     }
 
     /// Like [`Self::route`], for an admin request to the controller.
-    pub async fn administer<R: Request>(
+    pub async fn route_to_controller<R: Request>(
         &mut self,
         request: &R,
         code: impl Fn(&R::Response) -> i16,
@@ -116,12 +116,16 @@ impl Client {
     /// Handles the failure of an attempt. If a role is moving or a broker did not respond, pauses
     /// and refreshes the metadata for the next attempt. Returns any other error, and fails once
     /// `wait` has timed out.
-    pub(crate) async fn prepare_retry(&mut self, wait: &mut Wait, error: Error) -> Result<()> {
+    pub(crate) async fn prepare_retry(
+        &mut self,
+        wait: &mut RetryState,
+        error: Error,
+    ) -> Result<()> {
         let is_unreachable = matches!(error.downcast_ref(), Some(ClientError::Unreachable { .. }));
         if !is_unreachable && !error.is::<NotReady>() {
             return Err(error);
         }
-        wait.still_waiting(&error.to_string())?;
+        wait.record_stall(&error.to_string())?;
         let is_long = wait.waited() >= LONG_WAIT;
         tokio::time::sleep(if is_long { LONG_RETRY_INTERVAL } else { RETRY_INTERVAL }).await;
         self.metadata(Some(&[])).await.map(drop)
@@ -131,7 +135,7 @@ impl Client {
     async fn prepare_retry_to(
         &mut self,
         destination: Destination<'_>,
-        wait: &mut Wait,
+        wait: &mut RetryState,
         mut error: Error,
     ) -> Result<()> {
         if let Destination::GroupCoordinator(group) = destination
@@ -145,7 +149,11 @@ impl Client {
     }
 
     /// Waits for a connection to the broker that has a role, and returns its ID.
-    async fn connect_to(&mut self, destination: Destination<'_>, wait: &mut Wait) -> Result<i32> {
+    async fn connect_to(
+        &mut self,
+        destination: Destination<'_>,
+        wait: &mut RetryState,
+    ) -> Result<i32> {
         loop {
             let connected = match self.look_up(destination).await {
                 Ok(ANY_BROKER) => Ok(ANY_BROKER),
@@ -180,7 +188,10 @@ impl Client {
 
     /// The leader and leader epoch of each partition of a coordinator's topic. A listing of all
     /// brokers is complete only if these are the same before and after it.
-    pub(crate) async fn coordinators(&mut self, topic: &str) -> Result<BTreeMap<i32, (i32, i32)>> {
+    pub(crate) async fn coordinator_epochs(
+        &mut self,
+        topic: &str,
+    ) -> Result<BTreeMap<i32, (i32, i32)>> {
         let metadata = self.metadata(Some(&[topic.to_owned()])).await?;
         let each = metadata.topics.iter().flat_map(|it| &it.partitions).map(|it| {
             let leader = known_leader(topic, it.partition_index, it.leader_id)?;
@@ -189,13 +200,13 @@ impl Client {
         each.collect()
     }
 
-    /// Fails with [`NotReady`] if [`Self::coordinators`] no longer returns `before`.
-    pub(crate) async fn check_unmoved(
+    /// Fails with [`NotReady`] if [`Self::coordinator_epochs`] no longer returns `before`.
+    pub(crate) async fn check_coordinators_unchanged(
         &mut self,
         topic: &str,
         before: &BTreeMap<i32, (i32, i32)>,
     ) -> Result<()> {
-        if self.coordinators(topic).await? != *before {
+        if self.coordinator_epochs(topic).await? != *before {
             bail!(NotReady(format!("the leaders of {topic} are changing")));
         }
         Ok(())

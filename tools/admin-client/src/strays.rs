@@ -1,5 +1,4 @@
-//! Queries Janus brokers for strays (logs kept but not served), followers that have stopped
-//! replicating, and offline replicas.
+//! Queries Janus brokers for strays, followers that have stopped replicating, and offline replicas.
 
 use std::collections::BTreeSet;
 

@@ -44,8 +44,10 @@ impl Client {
             self.alter_rates(id, &rates).await?;
         }
         for (topic, added) in entries {
-            self.edit_throttled(topic, |side, list| list.extend(added[side].iter().cloned()))
-                .await?;
+            self.edit_throttled_replicas(topic, |side, list| {
+                list.extend(added[side].iter().cloned())
+            })
+            .await?;
         }
         Ok(())
     }
@@ -59,7 +61,8 @@ impl Client {
         let mut was_listed = false;
         for (topic, prefixes) in prefixes {
             let is_other = |entry: &String| !prefixes.iter().any(|it| entry.starts_with(it));
-            was_listed |= self.edit_throttled(topic, |_, list| list.retain(is_other)).await?;
+            was_listed |=
+                self.edit_throttled_replicas(topic, |_, list| list.retain(is_other)).await?;
         }
         Ok(was_listed)
     }
@@ -93,7 +96,7 @@ impl Client {
 
     /// Edits a topic's lists of throttled replicas, except those set to `*`. `edit` receives 0 for
     /// the leader list and 1 for the follower list. Returns whether either changed.
-    async fn edit_throttled(
+    async fn edit_throttled_replicas(
         &mut self,
         topic: &str,
         edit: impl Fn(usize, &mut BTreeSet<String>),

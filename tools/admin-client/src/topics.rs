@@ -10,7 +10,7 @@ use kafka::messages::{
     DeleteTopicsRequest, DeleteTopicsResponse,
 };
 
-use crate::{ADMIN_TIMEOUT_MS, Client, Destination, Routed, check, nearest_key};
+use crate::{ADMIN_TIMEOUT_MS, Client, Destination, RoutedResponse, check, nearest_key};
 
 /// The name, partition count, replication factor and configs of a topic to create.
 #[derive(Clone, Debug, Default)]
@@ -46,7 +46,7 @@ impl Client {
         let code =
             |response: &CreateTopicsResponse| response.topics.first().map_or(0, |it| it.error_code);
         let was_absent = self.partition_count(&topic.name).await? == Some(0);
-        let Routed { response, is_repeated, .. } =
+        let RoutedResponse { response, is_repeated, .. } =
             self.route(Destination::Controller, &request, code).await?;
         let result = response.topics.first().context("the response does not include the topic")?;
         let exists = ErrorCode::from(result.error_code) == ErrorCode::TopicAlreadyExists;
@@ -75,7 +75,7 @@ impl Client {
             response.results.first().map_or(0, |it| it.error_code)
         };
         let had_fewer = self.partition_count(name).await?.is_some_and(|it| it < count);
-        let Routed { response, is_repeated, .. } =
+        let RoutedResponse { response, is_repeated, .. } =
             self.route(Destination::Controller, &request, code).await?;
         let result = response.results.first().context("the response does not include the topic")?;
         if is_repeated && had_fewer && self.partition_count(name).await? == Some(count) {
@@ -100,7 +100,7 @@ impl Client {
             response.responses.first().map_or(0, |it| it.error_code)
         };
         let before = self.metadata(Some(names)).await?.topics;
-        let Routed { response, is_repeated, .. } =
+        let RoutedResponse { response, is_repeated, .. } =
             self.route(Destination::Controller, &request, code).await?;
         for result in &response.responses {
             let existed = before.iter().any(|it| it.name == result.name && it.error_code == 0);

@@ -16,7 +16,7 @@ use serde::Serialize;
 
 use crate::internal_topics::TRANSACTION_STATE_TOPIC;
 use crate::routing::{check_ready, known_leader};
-use crate::{Client, Destination, PartitionName, Routed, check};
+use crate::{Client, Destination, PartitionName, RoutedResponse, check};
 
 /// The maximum number of transactional IDs in one DescribeTransactions request.
 const DESCRIBED_MAX: usize = 1_000;
@@ -87,7 +87,7 @@ impl Client {
             producer_id_filters: producer_ids,
             ..Default::default()
         };
-        let mut wait = self.wait_policy.wait();
+        let mut wait = self.wait_policy.start();
         loop {
             match self.try_list_transactions(&request).await {
                 Ok(transactions) => return Ok(transactions),
@@ -101,7 +101,7 @@ impl Client {
         request: &ListTransactionsRequest,
     ) -> Result<Vec<Transaction>> {
         let unavailable = || "a transaction coordinator is unavailable".to_owned();
-        let coordinators = self.coordinators(TRANSACTION_STATE_TOPIC).await?;
+        let coordinators = self.coordinator_epochs(TRANSACTION_STATE_TOPIC).await?;
         let mut all = BTreeMap::new();
         for broker in Vec::from_iter(self.brokers()) {
             let what = format!("cannot list the transactions of broker {broker}");
@@ -122,7 +122,7 @@ impl Client {
                 }
             }
         }
-        self.check_unmoved(TRANSACTION_STATE_TOPIC, &coordinators).await?;
+        self.check_coordinators_unchanged(TRANSACTION_STATE_TOPIC, &coordinators).await?;
         // Filter again: a state may change between ListTransactions and DescribeTransactions.
         let states = &request.state_filters;
         all.retain(|_, it| states.is_empty() || states.iter().any(|state| **state == *it.state));
@@ -144,7 +144,7 @@ impl Client {
             bail!(unknown);
         }
         let request = DescribeTransactionsRequest { transactional_ids: vec![id.into()] };
-        let Routed { broker: coordinator, response, .. } = self
+        let RoutedResponse { broker: coordinator, response, .. } = self
             .route(Destination::TransactionCoordinator(id), &request, |it| {
                 it.transaction_states.first().map_or(0, |it| it.error_code)
             })
@@ -166,7 +166,7 @@ impl Client {
             transaction_timeout_ms: transaction.timeout_ms,
             ..Default::default()
         };
-        let Routed { response, .. } = self
+        let RoutedResponse { response, .. } = self
             .route(Destination::TransactionCoordinator(id), &request, |it| it.error_code)
             .await?;
         check(format!("cannot fence '{}'", id.escape_debug()), response.error_code, None)
@@ -177,7 +177,7 @@ impl Client {
         &mut self,
         only: Option<&PartitionName>,
     ) -> Result<BTreeSet<OpenTransaction>> {
-        let mut wait = self.wait_policy.wait();
+        let mut wait = self.wait_policy.start();
         loop {
             match self.try_open_transactions(only).await {
                 Ok(open) => return Ok(open),

@@ -15,12 +15,12 @@ const SILENCE: Duration = Duration::from_secs(3);
 #[derive(Clone)]
 pub struct WaitPolicy {
     limit: Duration,
-    tell: Arc<dyn Fn(&str) + Send + Sync>,
+    on_progress: Arc<dyn Fn(&str) + Send + Sync>,
 }
 
 /// The state of one retry loop.
 #[derive(Debug)]
-pub struct Wait {
+pub struct RetryState {
     wait_policy: WaitPolicy,
     /// The time of the last progress.
     since: Instant,
@@ -30,10 +30,10 @@ pub struct Wait {
 }
 
 impl WaitPolicy {
-    /// Creates a policy that times out after `limit` without progress. `tell` receives progress
-    /// messages as complete sentences.
-    pub fn new(limit: Duration, tell: impl Fn(&str) + Send + Sync + 'static) -> Self {
-        Self { limit, tell: Arc::new(tell) }
+    /// Creates a policy that times out after `limit` without progress. `on_progress` receives
+    /// progress messages as complete sentences.
+    pub fn new(limit: Duration, on_progress: impl Fn(&str) + Send + Sync + 'static) -> Self {
+        Self { limit, on_progress: Arc::new(on_progress) }
     }
 
     /// The longest wait without progress.
@@ -46,9 +46,9 @@ impl WaitPolicy {
         self.limit.min(crate::CALL_TIMEOUT)
     }
 
-    pub fn wait(&self) -> Wait {
+    pub fn start(&self) -> RetryState {
         let now = Instant::now();
-        Wait {
+        RetryState {
             wait_policy: self.clone(),
             since: now,
             quiet_since: now,
@@ -70,15 +70,15 @@ impl fmt::Debug for WaitPolicy {
     }
 }
 
-impl Wait {
+impl RetryState {
     /// Records why there is no progress yet. Fails once the timeout has expired.
-    pub fn still_waiting(&mut self, reason: &str) -> Result<()> {
+    pub fn record_stall(&mut self, reason: &str) -> Result<()> {
         if self.since.elapsed() >= self.wait_policy.limit {
             let seconds = self.wait_policy.limit.as_secs();
             bail!("{reason}; timed out after {seconds} s without progress (--timeout)");
         }
         if self.quiet_since.elapsed() >= SILENCE && self.reported_reason != reason {
-            (self.wait_policy.tell)(&format!("waiting: {reason}"));
+            (self.wait_policy.on_progress)(&format!("waiting: {reason}"));
             self.quiet_since = Instant::now();
             reason.clone_into(&mut self.reported_reason);
         }
@@ -86,7 +86,7 @@ impl Wait {
     }
 
     /// Records progress, which restarts the timeout.
-    pub fn moved(&mut self) {
+    pub fn record_progress(&mut self) {
         self.since = Instant::now();
     }
 
@@ -103,25 +103,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wait_says_each_reason_once_and_ends() {
+    fn a_retry_loop_reports_each_reason_once_and_times_out() {
         let heard = Arc::new(Mutex::new(Vec::new()));
         let hears = heard.clone();
         let wait_policy = WaitPolicy::new(Duration::from_secs(60), move |it| {
             hears.lock().unwrap().push(it.to_owned());
         });
-        let mut wait = wait_policy.wait();
-        wait.still_waiting("no leader").unwrap();
+        let mut wait = wait_policy.start();
+        wait.record_stall("no leader").unwrap();
         assert!(heard.lock().unwrap().is_empty());
         for reason in ["no leader", "no leader", "one replica"] {
             wait.quiet_since = Instant::now().checked_sub(SILENCE).unwrap();
-            wait.still_waiting(reason).unwrap();
+            wait.record_stall(reason).unwrap();
         }
-        wait.still_waiting("too soon to talk again").unwrap();
+        wait.record_stall("too soon to talk again").unwrap();
         assert_eq!(*heard.lock().unwrap(), ["waiting: no leader", "waiting: one replica"]);
         wait.since = Instant::now().checked_sub(Duration::from_secs(60)).unwrap();
-        let error = wait.still_waiting("one replica").unwrap_err().to_string();
+        let error = wait.record_stall("one replica").unwrap_err().to_string();
         assert_eq!(error, "one replica; timed out after 60 s without progress (--timeout)");
-        wait.moved();
-        wait.still_waiting("one replica").unwrap();
+        wait.record_progress();
+        wait.record_stall("one replica").unwrap();
     }
 }

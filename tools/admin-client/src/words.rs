@@ -68,8 +68,7 @@ pub fn bytes(bytes: u64) -> String {
     format!("{value:.digits$} {unit}")
 }
 
-/// Capitalizes the first letter.
-pub fn sentence(text: &str) -> String {
+pub fn capitalize(text: &str) -> String {
     let mut letters = text.chars();
     letters.next().map(|it| it.to_uppercase().chain(letters).collect()).unwrap_or_default()
 }
@@ -79,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_and_names_read_well() {
+    fn counts_lists_and_units_are_formatted() {
         assert_eq!(count(1, "partition"), "1 partition");
         assert_eq!(count(1234, "partition"), "1,234 partitions");
         assert_eq!([0, 1, 1234].map(|it| plural(it, "row")), ["0 rows", "1 row", "1234 rows"]);
@@ -87,7 +86,7 @@ mod tests {
         let numbers = [0.0, -123.0, 123_456.0, -1_234_567.062_5].map(thousands);
         assert_eq!(numbers, ["0", "-123", "123,456", "-1,234,567.0625"]);
         assert_eq!((list([1]), list([1, 2, 3])), ("1".into(), "1, 2 and 3".into()));
-        assert_eq!(sentence(&brokers(&[2, 3])), "Brokers 2 and 3");
+        assert_eq!(capitalize(&brokers(&[2, 3])), "Brokers 2 and 3");
         let durations = [108, 4_210, 61_000, 150_000, 9_000_000].map(duration);
         assert_eq!(durations, ["108 ms", "4.2 s", "61 s", "2 min", "2 h"]);
         assert_eq!([512, 2_500_000, 46_000_000_000].map(bytes), ["512 B", "2.5 MB", "46 GB"]);

@@ -41,8 +41,8 @@ pub(crate) async fn create(bootstrap: &Bootstrap) -> Result<()> {
     let mut client = Client::connect(bootstrap).await?;
     for creations in acls.chunks(PER_REQUEST) {
         let request = CreateAclsRequest { creations: creations.to_vec() };
-        let created =
-            client.administer(&request, |it| it.results.first().map_or(0, |it| it.error_code));
+        let created = client
+            .route_to_controller(&request, |it| it.results.first().map_or(0, |it| it.error_code));
         for result in created.await?.results {
             check("cannot create ACLs", result.error_code, result.error_message.as_deref())?;
         }

@@ -41,7 +41,7 @@ pub struct Calibration {
 impl Calibration {
     /// Measures the machine, which takes a few seconds. `folder` must be on the clusters' data
     /// disk.
-    pub(crate) fn take(folder: &Path) -> Result<Self> {
+    pub(crate) fn measure(folder: &Path) -> Result<Self> {
         Ok(Self {
             fdatasync_us: fdatasync_us(folder).context("cannot measure fdatasync")?,
             loopback_round_trip_us: round_trip_us().context("cannot measure loopback")?,
@@ -52,7 +52,7 @@ impl Calibration {
 
     /// Describes each measurement that differs from `later` by more than 15 %. Ignores the page
     /// fault time, which varies with how much memory was recently freed.
-    pub(crate) fn moved(&self, later: &Self) -> Vec<String> {
+    pub(crate) fn drift(&self, later: &Self) -> Vec<String> {
         let pairs = [
             ("fdatasync", self.fdatasync_us, later.fdatasync_us),
             ("loopback", self.loopback_round_trip_us, later.loopback_round_trip_us),
@@ -139,17 +139,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_figure_is_there() {
+    fn all_measurements_are_positive() {
         let folder = tempfile::tempdir().unwrap();
-        let it = Calibration::take(folder.path()).unwrap();
+        let it = Calibration::measure(folder.path()).unwrap();
         let figures =
             [it.fdatasync_us, it.loopback_round_trip_us, it.memcpy_gb_per_s, it.fresh_page_us];
         assert!(figures.iter().all(|figure| *figure > 0.0), "{it:?}");
-        assert!(it.moved(&it).is_empty());
+        assert!(it.drift(&it).is_empty());
     }
 
     #[test]
-    fn a_machine_that_became_slower_is_noticed() {
+    fn a_slowdown_is_reported_as_drift() {
         let before = Calibration {
             fdatasync_us: 100.0,
             loopback_round_trip_us: 20.0,
@@ -157,6 +157,6 @@ mod tests {
             fresh_page_us: 0.5,
         };
         let after = Calibration { fdatasync_us: 120.0, ..before };
-        assert_eq!(before.moved(&after), ["fdatasync 100.0 -> 120.0"]);
+        assert_eq!(before.drift(&after), ["fdatasync 100.0 -> 120.0"]);
     }
 }

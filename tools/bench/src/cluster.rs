@@ -27,7 +27,7 @@ pub trait Cluster: Send {
     fn settings(&self) -> Vec<String>;
 
     /// Gives access to the extra controls that Janus-only scenarios need. `None` for Apache Kafka.
-    fn as_adjustable(&mut self) -> Option<&mut dyn Adjustable> {
+    fn as_adjustable(&mut self) -> Option<&mut dyn AdjustableCluster> {
         None
     }
 
@@ -60,7 +60,7 @@ pub trait Cluster: Send {
 
 /// A cluster that a scenario can start with its own settings or faults.
 #[async_trait]
-pub trait Adjustable: Cluster {
+pub trait AdjustableCluster: Cluster {
     /// Starts a new cluster with these extra server settings, and waits until it serves requests.
     async fn serve_with(&mut self, settings: &[(&str, &str)]) -> Result<()>;
 
@@ -73,7 +73,7 @@ pub trait Adjustable: Cluster {
 }
 
 /// A directory for a cluster, deleted on drop.
-pub(crate) fn temporary_folder() -> Result<TempDir> {
+pub(crate) fn temporary_directory() -> Result<TempDir> {
     let folder = tempfile::Builder::new().prefix("janus-bench-").tempdir();
     folder.context("cannot create a temporary directory")
 }

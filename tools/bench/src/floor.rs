@@ -13,21 +13,22 @@ use std::thread;
 use anyhow::{Context, Result};
 
 use crate::load::PARTITIONS;
-use crate::pages::SparePages;
+use crate::pages::PrefaultedPages;
 
 /// The producer's `batch.size`.
 const BATCH_BYTES: usize = 128 << 10;
 
-pub(crate) fn cpu_s(bytes: u64) -> Result<f64> {
+pub(crate) fn minimum_cpu_seconds(bytes: u64) -> Result<f64> {
     measure(bytes as usize / BATCH_BYTES).context("cannot measure the socket and file calls")
 }
 
 fn measure(batches: usize) -> io::Result<f64> {
-    let mut pages = SparePages::new((batches * BATCH_BYTES) as u64)?;
-    let (mut producer, leader) = connect()?;
-    let (to_consumer, consumer) = connect()?;
-    let ((to_first, first), (to_second, second)) = (connect()?, connect()?);
-    let (leader_log, first_log, second_log) = (log()?, log()?, log()?);
+    let mut pages = PrefaultedPages::new((batches * BATCH_BYTES) as u64)?;
+    let (mut producer, leader) = socket_pair()?;
+    let (to_consumer, consumer) = socket_pair()?;
+    let ((to_first, first), (to_second, second)) = (socket_pair()?, socket_pair()?);
+    let (leader_log, first_log, second_log) =
+        (create_log_files()?, create_log_files()?, create_log_files()?);
     thread::scope(|scope| {
         let servers = [
             scope.spawn(move || {
@@ -69,11 +70,11 @@ fn relay(
         .ok_or_else(|| io::Error::other("cannot read the CPU time of a thread"))
 }
 
-fn log() -> io::Result<Vec<File>> {
+fn create_log_files() -> io::Result<Vec<File>> {
     (0..PARTITIONS).map(|_| tempfile::tempfile()).collect()
 }
 
-fn connect() -> io::Result<(TcpStream, TcpStream)> {
+fn socket_pair() -> io::Result<(TcpStream, TcpStream)> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let sender = TcpStream::connect(listener.local_addr()?)?;
     sender.set_nodelay(true)?;
@@ -86,6 +87,6 @@ mod tests {
 
     #[test]
     fn copying_takes_cpu_time() {
-        assert!(cpu_s(4 << 20).unwrap() > 0.0);
+        assert!(minimum_cpu_seconds(4 << 20).unwrap() > 0.0);
     }
 }

@@ -11,13 +11,13 @@ use kafka::messages::{ConsumerGroupHeartbeatRequest, MetadataRequest, OffsetComm
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::task::JoinSet;
 
-use crate::cluster::Adjustable;
+use crate::cluster::AdjustableCluster;
 use crate::coordinators::{CLIENTS, Coordinators, GROUP};
 use crate::load::Load;
-use crate::machine::{Meter, Usage, memory_mb, tick_s};
+use crate::machine::{CpuMeter, CpuUsage, memory_mb, tick_s};
 use crate::probe::{self, Topic};
-use crate::scenario::{Dimension, Metric, Scenario};
-use crate::workload::{Measured, Sizes, load_of};
+use crate::scenario::{GrowthDimension, Metric, Scenario};
+use crate::workload::{Measurement, WorkloadSizes, load_of};
 
 /// The largest allowed cost ratio for a tenfold size: linear growth, plus 25 % for noise.
 const GROWTH_MAX: f64 = 12.5;
@@ -26,35 +26,35 @@ const REQUESTS_PER_CONNECTION: usize = 10;
 const ONE_BATCH_PER_SEGMENT: &[(&str, &str)] = &[("internal.segment.bytes", "200")];
 
 pub(crate) async fn measure(
-    janus: &mut dyn Adjustable,
-    dimension: Dimension,
-    sizes: Sizes,
-) -> Result<Measured> {
-    let (few, few_mb) = cost(janus, dimension, sizes.growth / 10, sizes).await?;
-    let (many, many_mb) = cost(janus, dimension, sizes.growth, sizes).await?;
+    janus: &mut dyn AdjustableCluster,
+    dimension: GrowthDimension,
+    sizes: WorkloadSizes,
+) -> Result<Measurement> {
+    let (few, few_mb) = measure_cost(janus, dimension, sizes.growth / 10, sizes).await?;
+    let (many, many_mb) = measure_cost(janus, dimension, sizes.growth, sizes).await?;
     let values = vec![
-        (Metric::lower("server CPU", "CPU s"), many.servers_s),
-        (Metric::lower("additional memory", "MB"), many_mb),
+        (Metric::lower_is_better("server CPU", "CPU s"), many.servers_s),
+        (Metric::lower_is_better("additional memory", "MB"), many_mb),
         (
-            Metric::lower("growth of CPU time", "times").no_worse_than(GROWTH_MAX),
+            Metric::lower_is_better("growth of CPU time", "times").no_worse_than(GROWTH_MAX),
             many.servers_s / few.servers_s.max(tick_s()),
         ),
         (
-            Metric::lower("growth of memory", "times").no_worse_than(GROWTH_MAX),
+            Metric::lower_is_better("growth of memory", "times").no_worse_than(GROWTH_MAX),
             many_mb / few_mb.max(0.1),
         ),
     ];
-    Ok(Measured::new(&many, values))
+    Ok(Measurement::new(&many, values))
 }
 
 /// The CPU time and additional megabytes that `count` connections, groups or segments cost in a new
 /// cluster.
-async fn cost(
-    janus: &mut dyn Adjustable,
-    dimension: Dimension,
+async fn measure_cost(
+    janus: &mut dyn AdjustableCluster,
+    dimension: GrowthDimension,
     count: u32,
-    sizes: Sizes,
-) -> Result<(Usage, f64)> {
+    sizes: WorkloadSizes,
+) -> Result<(CpuUsage, f64)> {
     janus.serve_with(&[]).await?;
     let (bootstrap, servers) = (janus.bootstrap()?, janus.servers()?);
     let requests = load_of(Scenario::Requests, sizes).expect("this scenario is a load");
@@ -66,19 +66,19 @@ async fn cost(
         ..requests
     };
     let topic = load.create_topic(&bootstrap).await?;
-    if dimension == Dimension::Groups {
+    if dimension == GrowthDimension::Groups {
         // Create some groups first, so that creating and loading the offsets topic is not measured.
         create_groups(&bootstrap, &topic, 0..100).await?;
     }
     let (before_mb, _) = memory_mb(&servers)?;
-    let meter = Meter::start(servers.clone())?;
+    let meter = CpuMeter::start(servers.clone())?;
     let mut connections = Vec::new();
     match dimension {
-        Dimension::Connections => connections = connect(&bootstrap, count).await?,
-        Dimension::Groups => create_groups(&bootstrap, &topic, 100..100 + count).await?,
-        Dimension::Segments => {
+        GrowthDimension::Connections => connections = connect(&bootstrap, count).await?,
+        GrowthDimension::Groups => create_groups(&bootstrap, &topic, 100..100 + count).await?,
+        GrowthDimension::Segments => {
             let written = load.run_on(&topic, servers.clone()).await?;
-            load.read_again(&topic, &written, servers.clone()).await?;
+            load.measure_reread(&topic, &written, servers.clone()).await?;
         }
     }
     let cost = (meter.read()?, memory_mb(&servers)?.0 - before_mb);

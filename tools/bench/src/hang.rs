@@ -12,12 +12,12 @@ use records::BatchBuilder;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::cluster::Adjustable;
+use crate::cluster::AdjustableCluster;
 use crate::load;
-use crate::machine::Meter;
+use crate::machine::CpuMeter;
 use crate::probe::{self, Topic};
 use crate::scenario::Metric;
-use crate::workload::Measured;
+use crate::workload::Measurement;
 
 /// The broker timeouts from `docs/operations/tuning.md`, which keep the write outage after a broker
 /// hangs below one second.
@@ -31,10 +31,10 @@ const BEFORE_HANG: Duration = Duration::from_secs(2);
 const AFTER_HANG: Duration = Duration::from_secs(3);
 const GAP_MAX: Duration = Duration::from_secs(30);
 
-pub(crate) async fn measure(janus: &mut dyn Adjustable) -> Result<Measured> {
+pub(crate) async fn measure(janus: &mut dyn AdjustableCluster) -> Result<Measurement> {
     janus.serve_with(&SETTINGS).await?;
-    let (bootstrap, meter) = (janus.bootstrap()?, Meter::start(janus.servers()?)?);
-    let topic = Topic::create(&bootstrap, &load::name(), PARTITIONS, &[]).await?;
+    let (bootstrap, meter) = (janus.bootstrap()?, CpuMeter::start(janus.servers()?)?);
+    let topic = Topic::create(&bootstrap, &load::unique_topic_name(), PARTITIONS, &[]).await?;
     let until = Instant::now() + BEFORE_HANG + AFTER_HANG;
     let mut writers = JoinSet::new();
     for partition in 0..PARTITIONS {
@@ -48,9 +48,11 @@ pub(crate) async fn measure(janus: &mut dyn Adjustable) -> Result<Measured> {
     while let Some(longest) = writers.join_next().await {
         gap = gap.max(longest??);
     }
-    let values =
-        vec![(Metric::lower("write gap", "ms").no_worse_than(1_000.0), gap.as_secs_f64() * 1e3)];
-    Ok(Measured::new(&meter.read()?, values))
+    let values = vec![(
+        Metric::lower_is_better("write gap", "ms").no_worse_than(1_000.0),
+        gap.as_secs_f64() * 1e3,
+    )];
+    Ok(Measurement::new(&meter.read()?, values))
 }
 
 struct Writer {

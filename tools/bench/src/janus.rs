@@ -4,11 +4,11 @@
 use anyhow::{Context, Result};
 use async_trait::async_trait;
 use client::Bootstrap;
-use cluster::secure::{SecurityFiles, administrator};
-use cluster::{LocalCluster, Mode, Role, ServerId, Started, UpOptions, find_binaries};
+use cluster::secure::{SecurityFiles, admin_credentials};
+use cluster::{LocalCluster, Mode, Role, ServerId, StartResult, UpOptions, find_binaries};
 use tempfile::TempDir;
 
-use crate::cluster::{Adjustable, Cluster, Server, temporary_folder};
+use crate::cluster::{AdjustableCluster, Cluster, Server, temporary_directory};
 use crate::machine::Machine;
 use crate::probe;
 
@@ -33,19 +33,19 @@ pub struct Janus {
     security: Option<SecurityFiles>,
     cluster: LocalCluster,
     /// While held, keeps other `janus` processes from using the cluster's ports.
-    started: Option<Started>,
+    started: Option<StartResult>,
     _folder: TempDir,
 }
 
 impl Janus {
     /// Configures a cluster without starting it. `settings` override Kafka's defaults.
     pub fn new(mode: Mode, settings: &[(String, String)]) -> Result<Self> {
-        let folder = temporary_folder()?;
+        let folder = temporary_directory()?;
         let defaults = KAFKAS_DEFAULTS.map(|(key, value)| (key.to_owned(), value.to_owned()));
         let cluster = LocalCluster::new(&folder.path().join("cluster"), find_binaries()?)?;
         // Use the broker's default of one network thread per core. `janus up` would divide the
         // cores among the brokers.
-        let threads = ("num.network.threads".to_owned(), Machine::this().cores.to_string());
+        let threads = ("num.network.threads".to_owned(), Machine::current().cores.to_string());
         let has_custom_threads = settings.iter().any(|it| it.0 == threads.0);
         let settings =
             defaults.into_iter().chain([threads]).chain(settings.iter().cloned()).collect();
@@ -62,7 +62,7 @@ impl Janus {
 
     /// Enables TLS, SCRAM and an authorizer if `security` is set.
     pub fn secured(self, security: Option<SecurityFiles>) -> Result<Self> {
-        let cluster = self.cluster.with_credentials(administrator(security.as_ref())?);
+        let cluster = self.cluster.with_credentials(admin_credentials(security.as_ref())?);
         Ok(Self { security, cluster, ..self })
     }
 
@@ -75,7 +75,11 @@ impl Janus {
             .collect())
     }
 
-    async fn launch_as(&mut self, cluster: &LocalCluster, settings: &[(&str, &str)]) -> Result<()> {
+    async fn launch_with(
+        &mut self,
+        cluster: &LocalCluster,
+        settings: &[(&str, &str)],
+    ) -> Result<()> {
         self.started = Some(cluster.launch(&self.options(settings)).await?);
         Ok(())
     }
@@ -102,7 +106,7 @@ impl Cluster for Janus {
         self.settings.iter().map(|(key, value)| format!("{key}={value}")).collect()
     }
 
-    fn as_adjustable(&mut self) -> Option<&mut dyn Adjustable> {
+    fn as_adjustable(&mut self) -> Option<&mut dyn AdjustableCluster> {
         Some(self)
     }
 
@@ -113,7 +117,7 @@ impl Cluster for Janus {
     }
 
     async fn launch(&mut self) -> Result<()> {
-        self.launch_as(&self.cluster.clone(), &[]).await
+        self.launch_with(&self.cluster.clone(), &[]).await
     }
 
     async fn launch_tuned(&mut self, brokers: i32, cores: usize) -> Result<Vec<String>> {
@@ -170,18 +174,18 @@ impl Cluster for Janus {
 }
 
 #[async_trait]
-impl Adjustable for Janus {
+impl AdjustableCluster for Janus {
     async fn serve_with(&mut self, settings: &[(&str, &str)]) -> Result<()> {
         self.prepare().await?;
-        self.launch_as(&self.cluster.clone(), settings).await?;
+        self.launch_with(&self.cluster.clone(), settings).await?;
         probe::wait_until_serving(&self.bootstrap()?).await
     }
 
     async fn serve_with_slow_syncs(&mut self, delay_ms: u32) -> Result<()> {
         self.prepare().await?;
-        let cluster = self.cluster.clone().with_bad_disks()?;
-        self.launch_as(&cluster, &[]).await?;
-        for disk in self.brokers()?.into_iter().filter_map(|id| cluster.bad_disk(id)) {
+        let cluster = self.cluster.clone().with_disk_faults()?;
+        self.launch_with(&cluster, &[]).await?;
+        for disk in self.brokers()?.into_iter().filter_map(|id| cluster.faulty_disk(id)) {
             std::fs::write(&disk.trouble, format!("slow-sync {delay_ms}"))
                 .with_context(|| format!("cannot write {}", disk.trouble.display()))?;
         }

@@ -8,7 +8,7 @@ use client::Bootstrap;
 use cluster::{KafkaCluster, KafkaOptions, KafkaRelease};
 use tempfile::TempDir;
 
-use crate::cluster::{Cluster, Server, temporary_folder};
+use crate::cluster::{Cluster, Server, temporary_directory};
 
 /// An Apache Kafka cluster with upstream defaults.
 #[derive(Debug)]
@@ -23,13 +23,13 @@ impl Kafka {
     /// Locates the jars of the Kafka release.
     pub fn new(options: KafkaOptions) -> Result<Self> {
         let version = options.version()?;
-        Ok(Self { options, version, folder: temporary_folder()?, cluster: None })
+        Ok(Self { options, version, folder: temporary_directory()?, cluster: None })
     }
 
     async fn create(&mut self, options: KafkaOptions) -> Result<()> {
         self.stop().await?;
         self.cluster =
-            Some(KafkaCluster::make(&self.folder.path().join("cluster"), options).await?);
+            Some(KafkaCluster::create(&self.folder.path().join("cluster"), options).await?);
         Ok(())
     }
 
@@ -88,8 +88,9 @@ impl Cluster for Kafka {
 
     fn servers(&self) -> Result<Vec<Server>> {
         let cluster = self.cluster()?;
-        let server =
-            |id: cluster::ServerId| Ok(Server { role: id.role, pid: cluster.running(id)?.pid });
+        let server = |id: cluster::ServerId| {
+            Ok(Server { role: id.role, pid: cluster.running_process(id)?.pid })
+        };
         cluster.servers().iter().map(|it| server(it.id)).collect()
     }
 

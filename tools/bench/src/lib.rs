@@ -40,12 +40,12 @@ mod scale;
 mod markdown;
 mod report;
 
-pub use self::cluster::{Adjustable, Cluster, Server};
+pub use self::cluster::{AdjustableCluster, Cluster, Server};
 pub use acls::SECURE_SETTINGS;
 pub use calibration::Calibration;
 pub use janus::{Janus, KAFKAS_DEFAULTS};
 pub use kafka::Kafka;
 pub use report::{Failure, Report, Row, Verdict};
 pub use scale::ScaleReport;
-pub use scenario::{Compression, Dimension, Marks, Replay, Scenario};
+pub use scenario::{Compression, GrowthDimension, ReplayWorkload, Scenario, Targets};
 pub use schedule::{Options, run};

@@ -24,8 +24,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Describes the current machine.
-    pub(crate) fn this() -> Self {
+    pub(crate) fn current() -> Self {
         Self {
             cpu: procinfo::cpu_model().unwrap_or_else(|| "unknown".into()),
             cores: std::thread::available_parallelism().map_or(1, usize::from),
@@ -44,7 +43,7 @@ impl fmt::Display for Machine {
 
 /// The CPU time and wall time of an interval, in seconds.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Usage {
+pub(crate) struct CpuUsage {
     pub wall_s: f64,
     /// The CPU time of brokers and controllers.
     pub servers_s: f64,
@@ -55,7 +54,7 @@ pub(crate) struct Usage {
     pub others_s: f64,
 }
 
-impl std::ops::AddAssign for Usage {
+impl std::ops::AddAssign for CpuUsage {
     fn add_assign(&mut self, other: Self) {
         self.wall_s += other.wall_s;
         self.servers_s += other.servers_s;
@@ -67,46 +66,46 @@ impl std::ops::AddAssign for Usage {
 
 /// Measures CPU usage from its creation onwards.
 #[derive(Debug)]
-pub(crate) struct Meter {
+pub(crate) struct CpuMeter {
     servers: Vec<Server>,
     begin: Instant,
-    first: Reading,
+    first: CpuReading,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Reading {
+struct CpuReading {
     servers: u64,
     zookeeper: u64,
     client: u64,
     machine: u64,
 }
 
-impl Meter {
+impl CpuMeter {
     pub(crate) fn start(servers: Vec<Server>) -> Result<Self> {
-        let first = Reading::now(&servers)?;
+        let first = CpuReading::now(&servers)?;
         Ok(Self { servers, begin: Instant::now(), first })
     }
 
     /// The usage since the meter started.
-    pub(crate) fn read(&self) -> Result<Usage> {
+    pub(crate) fn read(&self) -> Result<CpuUsage> {
         let wall_s = self.begin.elapsed().as_secs_f64();
-        let (first, now) = (self.first, Reading::now(&self.servers)?);
+        let (first, now) = (self.first, CpuReading::now(&self.servers)?);
         let seconds = |from: u64, to: u64| to.saturating_sub(from) as f64 / ticks_per_second();
         let servers_s = seconds(first.servers, now.servers);
         let zookeeper_s = seconds(first.zookeeper, now.zookeeper);
         let client_s = seconds(first.client, now.client);
         let machine_s = seconds(first.machine, now.machine);
         let others_s = (machine_s - servers_s - zookeeper_s - client_s).max(0.0);
-        Ok(Usage { wall_s, servers_s, zookeeper_s, client_s, others_s })
+        Ok(CpuUsage { wall_s, servers_s, zookeeper_s, client_s, others_s })
     }
 }
 
 /// CPU seconds that brokers and controllers have used since each of them was started.
-pub(crate) fn cpu_of_life_s(servers: &[Server]) -> Result<f64> {
-    Ok(Reading::now(servers)?.servers as f64 / ticks_per_second())
+pub(crate) fn cpu_since_start_s(servers: &[Server]) -> Result<f64> {
+    Ok(CpuReading::now(servers)?.servers as f64 / ticks_per_second())
 }
 
-impl Reading {
+impl CpuReading {
     fn now(servers: &[Server]) -> Result<Self> {
         let sum = |zookeeper: bool| -> Result<u64> {
             let those = servers.iter().filter(|it| (it.role == Role::ZooKeeper) == zookeeper);
@@ -158,7 +157,7 @@ mod tests {
     #[test]
     fn this_process_uses_cpu_and_memory() {
         let server = Server { role: Role::Broker, pid: std::process::id() as i32 };
-        let meter = Meter::start(vec![server]).unwrap();
+        let meter = CpuMeter::start(vec![server]).unwrap();
         let mut noise = 0u64;
         while meter.read().unwrap().servers_s == 0.0 {
             noise = std::hint::black_box(noise + 1);
@@ -170,7 +169,7 @@ mod tests {
     #[test]
     fn a_process_that_ended_is_an_error() {
         let gone = Server { role: Role::Broker, pid: i32::MAX };
-        assert!(Meter::start(vec![gone]).is_err());
+        assert!(CpuMeter::start(vec![gone]).is_err());
         assert!(memory_mb(&[gone]).is_err());
     }
 }

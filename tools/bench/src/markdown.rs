@@ -6,7 +6,7 @@
 use std::fmt::{self, Write};
 
 use crate::report::{Report, Row, Verdict};
-use crate::scenario::Better;
+use crate::scenario::BetterDirection;
 use crate::workload::QUIET_S;
 
 impl fmt::Display for Report {
@@ -23,10 +23,10 @@ impl fmt::Display for Report {
             )?;
         }
         writeln!(f, "{}\n", self.summary(!f.alternate()))?;
-        self.table(f)?;
-        self.failures(f)?;
-        self.machine(f)?;
-        self.method(f)?;
+        self.write_table(f)?;
+        self.write_failures(f)?;
+        self.write_machine(f)?;
+        self.write_methodology(f)?;
         writeln!(f, "\n## Settings\n\nSettings that are not listed use their defaults.\n")?;
         for (whose, settings) in &self.settings {
             let settings = match settings.is_empty() {
@@ -60,19 +60,20 @@ impl Report {
         text + "."
     }
 
-    fn table(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn write_table(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(peer) = &self.peer else {
             writeln!(f, "| scenario | metric | unit | {} | range |", self.janus)?;
             writeln!(f, "|---|---|---|---:|---:|")?;
             for row in &self.rows {
-                let figure = Row::figure(&row.janus).map_or("-".to_owned(), number);
+                let figure =
+                    Row::median_of_rounds(&row.janus).map_or("-".to_owned(), format_number);
                 writeln!(
                     f,
                     "| {} | {} | {} | {figure} | {} |",
                     row.scenario,
                     label(row.metric),
                     row.unit,
-                    range(&row.janus)
+                    format_range(&row.janus)
                 )?;
             }
             return Ok(());
@@ -85,14 +86,16 @@ impl Report {
         )?;
         writeln!(f, "|---|---|---|---:|---:|---:|---:|{rule}")?;
         for row in &self.rows {
-            let figure = |values: &[Option<f64>]| Row::figure(values).map_or("-".into(), number);
-            let ratio = row.ratio.map_or("-".to_owned(), number);
+            let figure = |values: &[Option<f64>]| {
+                Row::median_of_rounds(values).map_or("-".into(), format_number)
+            };
+            let ratio = row.ratio.map_or("-".to_owned(), format_number);
             let spread = row.spread.map_or("-".to_owned(), |(least, most)| {
-                format!("{}-{}", number(least), number(most))
+                format!("{}-{}", format_number(least), format_number(most))
             });
             let arrow = match row.better {
-                Better::Lower => "",
-                Better::Higher => " (higher is better)",
+                BetterDirection::Lower => "",
+                BetterDirection::Higher => " (higher is better)",
             };
             writeln!(
                 f,
@@ -102,13 +105,13 @@ impl Report {
                 row.unit,
                 figure(&row.janus),
                 figure(&row.peer),
-                if f.alternate() { String::new() } else { format!(" {} |", mark(row)) }
+                if f.alternate() { String::new() } else { format!(" {} |", format_target(row)) }
             )?;
         }
         Ok(())
     }
 
-    fn failures(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn write_failures(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !self.failures.is_empty() {
             writeln!(f, "\n## Failed measurements\n")?;
         }
@@ -119,7 +122,7 @@ impl Report {
         Ok(())
     }
 
-    fn machine(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn write_machine(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
             "\n## Machine\n\n{}. The clusters and the client run on the same machine.\n",
@@ -140,7 +143,7 @@ impl Report {
         ];
         for (name, values) in rows {
             let values: Vec<f64> = values;
-            let values: Vec<String> = values.into_iter().map(number).collect();
+            let values: Vec<String> = values.into_iter().map(format_number).collect();
             writeln!(f, "| {name} | {} |", values.join(" | "))?;
         }
         for remark in &self.remarks {
@@ -149,7 +152,7 @@ impl Report {
         Ok(())
     }
 
-    fn method(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn write_methodology(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let warm_up = self.warm_up_s.iter().zip([&self.janus].into_iter().chain(&self.peer));
         let warm_up: Vec<String> =
             warm_up.map(|(time, who)| format!("{time} s for {who}")).collect();
@@ -198,9 +201,9 @@ impl Report {
     }
 }
 
-fn mark(row: &Row) -> String {
-    let limit = row.limit.map(|limit| format!("{} {}", number(limit), row.unit));
-    match (row.mark.map(number).or(limit), row.pass) {
+fn format_target(row: &Row) -> String {
+    let limit = row.limit.map(|limit| format!("{} {}", format_number(limit), row.unit));
+    match (row.mark.map(format_number).or(limit), row.pass) {
         (None, _) => String::new(),
         (Some(target), Some(true)) => format!("{target} met"),
         (Some(target), Some(false)) => format!("{target} **missed**"),
@@ -208,16 +211,16 @@ fn mark(row: &Row) -> String {
     }
 }
 
-fn range(values: &[Option<f64>]) -> String {
+fn format_range(values: &[Option<f64>]) -> String {
     let known = || values.iter().flatten().copied();
     match (known().min_by(f64::total_cmp), known().max_by(f64::total_cmp)) {
-        (Some(least), Some(most)) => format!("{}-{}", number(least), number(most)),
+        (Some(least), Some(most)) => format!("{}-{}", format_number(least), format_number(most)),
         _ => "-".to_owned(),
     }
 }
 
 /// Formats a number with about three significant digits and thousands separators.
-pub(crate) fn number(value: f64) -> String {
+pub(crate) fn format_number(value: f64) -> String {
     let text = match value.abs() {
         small if small < 1.0 => format!("{value:.3}"),
         small if small < 10.0 => format!("{value:.2}"),
@@ -256,7 +259,7 @@ mod tests {
 
     #[test]
     fn numbers_show_three_digits() {
-        let shown = [0.0123, 1.0, 12.34, 123.4, 1234.0, 1_234_567.0].map(number);
+        let shown = [0.0123, 1.0, 12.34, 123.4, 1234.0, 1_234_567.0].map(format_number);
         assert_eq!(shown, ["0.012", "1.00", "12.3", "123", "1,234", "1,234,567"]);
     }
 }

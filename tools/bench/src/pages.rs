@@ -15,13 +15,13 @@ const STEP_BYTES: u64 = 8 << 20;
 /// Pre-faulted memory, held as the cached pages of a sparse file. The pages take no disk space, and
 /// the kernel can evict them when memory is short.
 #[derive(Debug)]
-pub(crate) struct SparePages {
+pub(crate) struct PrefaultedPages {
     file: File,
     total_bytes: u64,
     held_bytes: u64,
 }
 
-impl SparePages {
+impl PrefaultedPages {
     /// Pre-faults page cache for a load that produces `sent_bytes`.
     pub(crate) fn new(sent_bytes: u64) -> io::Result<Self> {
         let total_bytes = sent_bytes.saturating_mul(BYTES_PER_SENT_BYTE).min(BYTES_MAX);
@@ -51,7 +51,7 @@ mod tests {
 
     #[test]
     fn pages_are_freed_in_steps_ahead_of_the_load() {
-        let mut pages = SparePages::new(5 << 20).unwrap();
+        let mut pages = PrefaultedPages::new(5 << 20).unwrap();
         let held_mib = [0, 1, 2, 3, 9].map(|sent_mib: u64| {
             pages.release(sent_mib << 20).unwrap();
             pages.file.metadata().unwrap().len() >> 20

@@ -16,10 +16,10 @@ use rdkafka::error::RDKafkaErrorCode;
 use tokio::net::TcpStream;
 
 use crate::cluster::{Cluster, Server};
-use crate::load::consumer::Shared;
+use crate::load::consumer::SharedState;
 use crate::load::producer::Producer;
-use crate::load::{self, Batching, Load, Pace, Reader};
-use crate::machine::{Meter, Usage, cpu_of_life_s};
+use crate::load::{self, Batching, ConsumerThread, Load, SendRate};
+use crate::machine::{CpuMeter, CpuUsage, cpu_since_start_s};
 use crate::scenario::Compression;
 
 const REPLICATION_FACTOR: i32 = 3;
@@ -55,9 +55,8 @@ const SETTLE_TIME: Duration = Duration::from_secs(2);
 
 type Admin = AdminClient<DefaultClientContext>;
 
-/// Whether a topic is deleted after its load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Afterwards {
+pub(crate) enum TopicCleanup {
     Delete,
     /// Keep the topic, because deleting its files would distort the next measurement.
     Keep,
@@ -105,17 +104,17 @@ impl Topic {
     }
 
     /// Runs blocking work with the bootstrap servers, the topic name and a cancellation flag.
-    pub(crate) async fn use_it<T: Send + 'static>(
+    pub(crate) async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Bootstrap, &str, Arc<AtomicBool>) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let (bootstrap, name) = (self.bootstrap.clone(), self.name.clone());
-        blocking(move |cancelled| work(&bootstrap, &name, cancelled)).await
+        run_cancellable(move |cancelled| work(&bootstrap, &name, cancelled)).await
     }
 
     /// Deletes the topic if requested, then lets the cluster settle.
-    pub(crate) async fn leave(self, afterwards: Afterwards) -> Result<()> {
-        if afterwards == Afterwards::Delete {
+    pub(crate) async fn clean_up(self, afterwards: TopicCleanup) -> Result<()> {
+        if afterwards == TopicCleanup::Delete {
             self.delete().await?;
         }
         tokio::time::sleep(SETTLE_TIME).await;
@@ -139,7 +138,7 @@ impl Topic {
 }
 
 /// Runs blocking work, and sets its cancellation flag when this future is dropped.
-async fn blocking<T: Send + 'static>(
+async fn run_cancellable<T: Send + 'static>(
     work: impl FnOnce(Arc<AtomicBool>) -> Result<T> + Send + 'static,
 ) -> Result<T> {
     let cancelled = Arc::new(AtomicBool::new(false));
@@ -188,18 +187,18 @@ pub(crate) async fn describe(bootstrap: &Bootstrap, topic: &str) -> Result<Metad
 }
 
 /// The parameters of a minimal load, which only checks that the partitions accept a record.
-pub(crate) fn one_record(partitions: i32) -> Load {
+pub(crate) fn one_record_load(partitions: i32) -> Load {
     Load {
         value_bytes: 100,
         partitions,
         compression: Compression::Plain,
-        pace: Pace::FlatOut,
+        pace: SendRate::FlatOut,
         batching: Batching::Latency,
         commit_interval: None,
         records_max: 0,
         seconds_max: 0,
         topic_settings: &[],
-        afterwards: Afterwards::Keep,
+        afterwards: TopicCleanup::Keep,
     }
 }
 
@@ -217,7 +216,7 @@ pub(crate) async fn cold_start(cluster: &mut dyn Cluster) -> Result<ColdStart> {
     let begin = Instant::now();
     cluster.launch().await?;
     let bootstrap = cluster.bootstrap()?;
-    let name = load::name();
+    let name = load::unique_topic_name();
     while let Err(error) = try_create_topic(&bootstrap, &name).await {
         if begin.elapsed() > SERVING_TIMEOUT {
             return Err(error).context("cannot create a topic after startup");
@@ -227,25 +226,25 @@ pub(crate) async fn cold_start(cluster: &mut dyn Cluster) -> Result<ColdStart> {
         cluster.servers()?;
         tokio::time::sleep(RETRY_PAUSE).await;
     }
-    blocking(move |cancelled| {
-        producer_with_a_record(&bootstrap, &name, load::new_run(), cancelled).map(drop)
+    run_cancellable(move |cancelled| {
+        warmed_up_producer(&bootstrap, &name, load::new_run_id(), cancelled).map(drop)
     })
     .await?;
     let wall_s = begin.elapsed().as_secs_f64();
-    Ok(ColdStart { wall_s, servers_s: cpu_of_life_s(&cluster.servers()?)? })
+    Ok(ColdStart { wall_s, servers_s: cpu_since_start_s(&cluster.servers()?)? })
 }
 
 /// Creates a producer and warms it up: it gets a producer ID and delivers one record.
-fn producer_with_a_record(
+fn warmed_up_producer(
     bootstrap: &Bootstrap,
     topic: &str,
     run: u64,
     cancelled: Arc<AtomicBool>,
 ) -> Result<Producer> {
-    let shared = Shared::new(cancelled);
-    let mut producer = Producer::new(&one_record(1), bootstrap, topic, run)?;
-    producer.send_one_to_each(&shared)?;
-    producer.settle(&shared)?;
+    let shared = SharedState::new(cancelled);
+    let mut producer = Producer::new(&one_record_load(1), bootstrap, topic, run)?;
+    producer.send_to_each_partition(&shared)?;
+    producer.wait_for_deliveries(&shared)?;
     Ok(producer)
 }
 
@@ -274,35 +273,36 @@ async fn try_create_topic(bootstrap: &Bootstrap, name: &str) -> Result<()> {
 ///
 /// The clients are warmed up first: librdkafka acquires its producer ID on a 500 ms timer, and that
 /// delay must not be attributed to the cluster.
-pub(crate) async fn partitions(
+pub(crate) async fn measure_partition_creation(
     bootstrap: &Bootstrap,
     servers: Vec<Server>,
     partitions: i32,
-    afterwards: Afterwards,
-) -> Result<Usage> {
-    let name = load::name();
+    afterwards: TopicCleanup,
+) -> Result<CpuUsage> {
+    let name = load::unique_topic_name();
     let admin = admin(bootstrap)?;
     create_topic(&admin, SERVING_TOPIC, load::PARTITIONS, ANSWER_TIMEOUT).await?;
-    let run = load::new_run();
+    let run = load::new_run_id();
     let brokers = bootstrap.clone();
-    let mut producer =
-        blocking(move |cancelled| producer_with_a_record(&brokers, SERVING_TOPIC, run, cancelled))
-            .await?;
+    let mut producer = run_cancellable(move |cancelled| {
+        warmed_up_producer(&brokers, SERVING_TOPIC, run, cancelled)
+    })
+    .await?;
     let topic = Topic { bootstrap: bootstrap.clone(), name: name.clone() };
-    let meter = Meter::start(servers)?;
+    let meter = CpuMeter::start(servers)?;
     create_topic(&admin, &name, partitions, CREATION_TIMEOUT).await?;
-    let used = topic.use_it(move |bootstrap, name, cancelled| {
-        let shared = Arc::new(Shared::new(cancelled));
-        producer.turn_to(name, partitions);
-        producer.send_one_to_each(&shared)?;
-        producer.settle(&shared)?;
+    let used = topic.run_blocking(move |bootstrap, name, cancelled| {
+        let shared = Arc::new(SharedState::new(cancelled));
+        producer.switch_topic(name, partitions);
+        producer.send_to_each_partition(&shared)?;
+        producer.wait_for_deliveries(&shared)?;
         let usage = meter.read()?;
-        let reader = Reader::start(bootstrap, name, partitions, run, &shared)?;
+        let reader = ConsumerThread::start(bootstrap, name, partitions, run, &shared)?;
         reader.finish(producer.sent(), &shared)?;
         Ok(usage)
     });
     let usage = used.await;
-    let left = topic.leave(afterwards).await;
+    let left = topic.clean_up(afterwards).await;
     let usage = usage?;
     left.map(|()| usage)
 }
@@ -315,7 +315,7 @@ pub(crate) async fn wait_until_serving(bootstrap: &Bootstrap) -> Result<()> {
     let admin = Arc::new(admin(bootstrap)?);
     let mut good = 0;
     while good < GOOD_LOOKS {
-        match look(&admin).await {
+        match check_serving(&admin).await {
             Ok(()) => good += 1,
             Err(error) if begin.elapsed() > SERVING_TIMEOUT => {
                 let seconds = SERVING_TIMEOUT.as_secs();
@@ -332,11 +332,11 @@ pub(crate) async fn wait_until_serving(bootstrap: &Bootstrap) -> Result<()> {
 /// The topic used for readiness checks.
 const SERVING_TOPIC: &str = "bench-serving";
 
-async fn look(admin: &Arc<Admin>) -> Result<()> {
+async fn check_serving(admin: &Arc<Admin>) -> Result<()> {
     let admin = Arc::clone(admin);
     let existing = {
         let admin = Arc::clone(&admin);
-        tokio::task::spawn_blocking(move || whole_partitions(&admin)).await??
+        tokio::task::spawn_blocking(move || count_in_sync_partitions(&admin)).await??
     };
     match existing {
         None => {
@@ -352,7 +352,7 @@ async fn look(admin: &Arc<Admin>) -> Result<()> {
 
 /// Counts the partitions of `SERVING_TOPIC` that have a leader and a full ISR. `None` if the topic
 /// does not exist.
-fn whole_partitions(admin: &Admin) -> Result<Option<usize>> {
+fn count_in_sync_partitions(admin: &Admin) -> Result<Option<usize>> {
     let metadata = admin.inner().fetch_metadata(None, ANSWER_TIMEOUT)?;
     let topic = metadata.topics().iter().find(|topic| topic.name() == SERVING_TOPIC);
     Ok(topic.map(|topic| {

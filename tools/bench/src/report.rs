@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use crate::calibration::Calibration;
 use crate::machine::Machine;
-use crate::scenario::{Better, Marks, Metric, Scenario};
+use crate::scenario::{BetterDirection, Metric, Scenario, Targets};
 
 /// The results of a benchmark run: every scenario's metrics for Janus and the comparison cluster.
 #[derive(Clone, Debug, Serialize)]
@@ -61,7 +61,7 @@ pub struct Row {
     /// The metric's unit.
     pub unit: &'static str,
     /// Whether lower or higher values of this metric are better.
-    pub better: Better,
+    pub better: BetterDirection,
     /// Janus's value in each round; `None` where the measurement failed.
     pub janus: Vec<Option<f64>>,
     /// The comparison cluster's value in each round.
@@ -104,11 +104,11 @@ pub(crate) enum Side {
 pub(crate) struct Rows {
     rows: Vec<Row>,
     turns: usize,
-    marks: Marks,
+    marks: Targets,
 }
 
 impl Rows {
-    pub(crate) fn new(turns: u32, marks: Marks) -> Self {
+    pub(crate) fn new(turns: u32, marks: Targets) -> Self {
         Self { rows: Vec::new(), turns: turns as usize, marks }
     }
 
@@ -134,7 +134,7 @@ impl Rows {
                 peer: vec![None; self.turns],
                 ratio: None,
                 spread: None,
-                mark: metric.mark(self.marks),
+                mark: metric.required_ratio(self.marks),
                 limit: metric.limit(self.marks),
                 pass: None,
             });
@@ -150,23 +150,23 @@ impl Rows {
 
     /// Compares the two clusters in each row and checks the row's performance target. Returns the
     /// rows in the order of [`Scenario::ALL`].
-    pub(crate) fn judged(mut self) -> Vec<Row> {
+    pub(crate) fn evaluate(mut self) -> Vec<Row> {
         for row in &mut self.rows {
             let pairs = row.janus.iter().zip(&row.peer);
             let pairs = pairs.filter_map(|(janus, peer)| Some(((*janus)?, (*peer)?)));
             let ratios: Vec<f64> = pairs
                 .map(|(janus, peer)| match row.better {
-                    Better::Lower => peer / janus,
-                    Better::Higher => janus / peer,
+                    BetterDirection::Lower => peer / janus,
+                    BetterDirection::Higher => janus / peer,
                 })
                 .collect();
             row.ratio = median(&ratios);
-            row.spread = spread(&ratios);
+            row.spread = min_and_max(&ratios);
             row.pass = row.ratio.zip(row.mark).map(|(ratio, mark)| ratio >= mark);
-            if let Some((figure, limit)) = Row::figure(&row.janus).zip(row.limit) {
+            if let Some((figure, limit)) = Row::median_of_rounds(&row.janus).zip(row.limit) {
                 row.pass = Some(match row.better {
-                    Better::Lower => figure <= limit,
-                    Better::Higher => figure >= limit,
+                    BetterDirection::Lower => figure <= limit,
+                    BetterDirection::Higher => figure >= limit,
                 });
             }
         }
@@ -177,8 +177,7 @@ impl Rows {
 }
 
 impl Row {
-    /// A cluster's result: the median of its rounds.
-    pub fn figure(values: &[Option<f64>]) -> Option<f64> {
+    pub fn median_of_rounds(values: &[Option<f64>]) -> Option<f64> {
         median(&values.iter().flatten().copied().collect::<Vec<_>>())
     }
 }
@@ -197,7 +196,7 @@ impl Verdict {
     }
 }
 
-fn spread(values: &[f64]) -> Option<(f64, f64)> {
+fn min_and_max(values: &[f64]) -> Option<(f64, f64)> {
     let least = values.iter().copied().min_by(f64::total_cmp)?;
     let greatest = values.iter().copied().max_by(f64::total_cmp)?;
     Some((least, greatest))
@@ -208,23 +207,23 @@ mod tests {
     use super::*;
 
     fn rows(metric: Metric, janus: &[f64], peer: &[f64]) -> Vec<Row> {
-        let mut rows = Rows::new(janus.len() as u32, Marks::Kafka);
+        let mut rows = Rows::new(janus.len() as u32, Targets::Kafka);
         for (side, values) in [(Side::Janus, janus), (Side::Peer, peer)] {
             for (turn, value) in values.iter().enumerate() {
                 rows.put(Scenario::Idle, &metric, side, turn as u32, *value);
             }
         }
-        rows.judged()
+        rows.evaluate()
     }
 
     #[test]
-    fn the_median_of_the_ratios_is_judged_whichever_direction_is_better() {
-        let memory = Metric::lower("memory", "MB").times_better(10.0);
+    fn the_target_applies_to_the_median_ratio_in_either_direction() {
+        let memory = Metric::lower_is_better("memory", "MB").times_better(10.0);
         let judged = rows(memory, &[10.0, 10.0, 20.0], &[110.0, 90.0, 300.0]);
         assert_eq!((judged[0].ratio, judged[0].spread), (Some(11.0), Some((9.0, 15.0))));
         assert_eq!(Verdict::of(&judged, &[], false), Verdict::Pass);
 
-        let speed = Metric::higher("requests", "/s").times_better(10.0);
+        let speed = Metric::higher_is_better("requests", "/s").times_better(10.0);
         let judged = rows(speed, &[90.0, 120.0], &[10.0, 20.0]);
         assert_eq!(judged[0].ratio, Some(7.5));
         assert_eq!(Verdict::of(&judged, &[], false), Verdict::Fail);
@@ -232,21 +231,21 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_applies_to_the_figure_and_not_to_the_ratio() {
+    fn a_limit_applies_to_the_value_and_not_to_the_ratio() {
         let verdict =
             |metric, janus, peer| Verdict::of(&rows(metric, &[janus], &[peer]), &[], false);
-        let memory = Metric::lower("memory", "MB").no_worse_than(100.0);
+        let memory = Metric::lower_is_better("memory", "MB").no_worse_than(100.0);
         assert_eq!(verdict(memory, 99.0, 1.0), Verdict::Pass);
         assert_eq!(verdict(memory, 101.0, 900.0), Verdict::Fail);
         assert_eq!(
-            verdict(Metric::higher("share", "%").no_worse_than(95.0), 94.0, 1.0),
+            verdict(Metric::higher_is_better("share", "%").no_worse_than(95.0), 94.0, 1.0),
             Verdict::Fail
         );
     }
 
     #[test]
-    fn a_turn_without_both_figures_has_no_ratio() {
-        let memory = Metric::lower("memory", "MB").times_better(10.0);
+    fn a_round_without_both_values_has_no_ratio() {
+        let memory = Metric::lower_is_better("memory", "MB").times_better(10.0);
         let judged = rows(memory, &[10.0, 10.0], &[200.0]);
         assert_eq!(judged[0].spread, Some((20.0, 20.0)));
         let alone = rows(memory, &[10.0], &[]);

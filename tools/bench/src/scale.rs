@@ -8,11 +8,11 @@ use anyhow::{Context, Result, anyhow, bail};
 use client::{Bootstrap, Client, NewTopic};
 use cluster::{LocalCluster, Mode, Role, ServerId, UpOptions, find_binaries};
 use kafka::messages::metadata::{MetadataResponsePartition, MetadataResponseTopic};
-use lab::report::{median, worst};
+use lab::report::{max_or_zero, median};
 use serde::Serialize;
 
-use crate::cluster::{Server, temporary_folder};
-use crate::machine::{Machine, Meter, memory_mb};
+use crate::cluster::{Server, temporary_directory};
+use crate::machine::{CpuMeter, Machine, memory_mb};
 
 const TOPICS: i32 = 100;
 /// The replication factor is one less than the broker count, so that a broker failure affects only
@@ -30,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The resource usage and failover times of a cluster with a given number of partitions.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Scale {
+pub(crate) struct ScaleResult {
     mode: Mode,
     partitions: i32,
     /// The time from the first CreateTopics request until every partition has a leader.
@@ -60,11 +60,11 @@ pub(crate) struct Scale {
     freezes_ms: [i64; 2],
 }
 
-/// The [`Scale`] results as a table.
+/// The [`ScaleResult`] results as a table.
 #[derive(Clone, Debug, Serialize)]
 pub struct ScaleReport {
     machine: Machine,
-    rows: Vec<Scale>,
+    rows: Vec<ScaleResult>,
 }
 
 impl ScaleReport {
@@ -73,18 +73,18 @@ impl ScaleReport {
     pub async fn measure(
         modes: &[Mode],
         partitions: &[i32],
-        tell: &dyn Fn(&str),
+        on_progress: &dyn Fn(&str),
         interrupted: impl Future<Output = ()>,
     ) -> Result<Self> {
         let mut interrupted = pin!(interrupted);
         let mut rows = Vec::new();
         for mode in modes {
             for count in partitions {
-                tell(&format!("{count} partitions in {mode} mode"));
-                let folder = temporary_folder()?;
+                on_progress(&format!("{count} partitions in {mode} mode"));
+                let folder = temporary_directory()?;
                 let cluster = LocalCluster::new(&folder.path().join("cluster"), find_binaries()?)?;
                 let measured = tokio::select! {
-                    measured = measure(&cluster, *mode, *count, tell) => measured,
+                    measured = measure(&cluster, *mode, *count, on_progress) => measured,
                     () = &mut interrupted => Err(anyhow!("interrupted")),
                 };
                 // Kill all servers, even after an error or an interruption.
@@ -94,7 +94,7 @@ impl ScaleReport {
                 rows.push(measured.with_context(|| format!("{count} partitions, {mode} mode"))?);
             }
         }
-        Ok(Self { machine: Machine::this(), rows })
+        Ok(Self { machine: Machine::current(), rows })
     }
 }
 
@@ -102,8 +102,8 @@ async fn measure(
     cluster: &LocalCluster,
     mode: Mode,
     partitions: i32,
-    tell: &dyn Fn(&str),
-) -> Result<Scale> {
+    on_progress: &dyn Fn(&str),
+) -> Result<ScaleResult> {
     let options = UpOptions { mode: Some(mode), port: Some(0), ..Default::default() };
     let started = cluster.up(&options).await?;
     drop(started);
@@ -112,7 +112,7 @@ async fn measure(
     for number in 0..TOPICS {
         let more = i32::from(number < partitions % TOPICS);
         let topic = NewTopic {
-            name: topic(number),
+            name: topic_name(number),
             partitions: Some(partitions / TOPICS + more),
             replication_factor: Some(REPLICATION_FACTOR),
             configs: Vec::new(),
@@ -120,12 +120,13 @@ async fn measure(
         client.create_topic(&topic, false).await?;
     }
     let created_s =
-        until(cluster, clock, "a partition has no leader", |it| it.leader_id >= 0).await?;
-    tell(&format!("  created in {created_s:.1} s"));
+        wait_for_partitions(cluster, clock, "a partition has no leader", |it| it.leader_id >= 0)
+            .await?;
+    on_progress(&format!("  created in {created_s:.1} s"));
 
     tokio::time::sleep(REST).await;
     let servers = servers(cluster)?;
-    let meter = Meter::start(servers.clone())?;
+    let meter = CpuMeter::start(servers.clone())?;
     tokio::time::sleep(REST).await;
     let usage = meter.read()?;
     let percent = |cpu_s: f64| 100.0 * cpu_s / usage.wall_s;
@@ -134,7 +135,7 @@ async fn measure(
     let memory_mb = janus_mb + zookeeper_mb;
     let ensemble = Vec::from_iter(servers.into_iter().filter(|it| it.role == Role::ZooKeeper));
     let has_ensemble = !ensemble.is_empty();
-    tell(&format!("  idle: {memory_mb:.0} MB, {idle_cpu_percent:.1} % of a core"));
+    on_progress(&format!("  idle: {memory_mb:.0} MB, {idle_cpu_percent:.1} % of a core"));
 
     let active = ServerId::controller(cluster.active_controller().await?);
     let clock = Instant::now();
@@ -142,7 +143,7 @@ async fn measure(
     let after = NewTopic { name: "after".into(), partitions: Some(1), ..Default::default() };
     client.create_topic(&after, true).await?;
     let controller_failover_s = clock.elapsed().as_secs_f64();
-    tell(&format!("  controller failover in {controller_failover_s:.2} s"));
+    on_progress(&format!("  controller failover in {controller_failover_s:.2} s"));
     cluster.start(active).await?;
     cluster.wait_until_ready().await?;
 
@@ -152,31 +153,33 @@ async fn measure(
         // Move leadership back to the restarted broker, or killing it again would cause no
         // failover.
         for number in 0..TOPICS {
-            client.elect_preferred_leaders(Some(&[topic(number)])).await?;
+            client.elect_preferred_leaders(Some(&[topic_name(number)])).await?;
         }
-        let meter = Meter::start(ensemble.clone())?;
+        let meter = CpuMeter::start(ensemble.clone())?;
         let clock = Instant::now();
         cluster.kill(KILLED).await?;
         let living =
             |it: &MetadataResponsePartition| it.leader_id >= 0 && it.leader_id != KILLED.id;
-        let led_s = until(cluster, clock, "a partition has no live leader", living).await?;
+        let led_s =
+            wait_for_partitions(cluster, clock, "a partition has no live leader", living).await?;
         zookeeper_s.push(meter.read()?.zookeeper_s);
 
         let clock = Instant::now();
         cluster.start(KILLED).await?;
         let full = |it: &MetadataResponsePartition| it.isr_nodes.len() == it.replica_nodes.len();
-        let full_s = until(cluster, clock, "a partition is under-replicated", full).await?;
-        tell(&format!("  leader failover in {led_s:.2} s, ISR recovery in {full_s:.1} s"));
+        let full_s =
+            wait_for_partitions(cluster, clock, "a partition is under-replicated", full).await?;
+        on_progress(&format!("  leader failover in {led_s:.2} s, ISR recovery in {full_s:.1} s"));
         new_leaders_s.push(led_s);
         full_isrs_s.push(full_s);
     }
 
-    let freezes_ms = [switch(cluster, mode.other()).await?, switch(cluster, mode).await?];
-    tell(&format!(
+    let freezes_ms = [switch_mode(cluster, mode.other()).await?, switch_mode(cluster, mode).await?];
+    on_progress(&format!(
         "  mode switches paused metadata writes for {} and {} ms",
         freezes_ms[0], freezes_ms[1]
     ));
-    Ok(Scale {
+    Ok(ScaleResult {
         mode,
         partitions,
         created_s,
@@ -188,7 +191,7 @@ async fn measure(
         new_leaders_s: median(&new_leaders_s).unwrap_or_default(),
         new_leaders_range_s: [
             new_leaders_s.iter().copied().fold(f64::INFINITY, f64::min),
-            worst(&new_leaders_s),
+            max_or_zero(&new_leaders_s),
         ],
         zookeeper_failover_cpu_s: median(&zookeeper_s).filter(|_| has_ensemble),
         full_isrs_s: median(&full_isrs_s).unwrap_or_default(),
@@ -198,10 +201,11 @@ async fn measure(
 
 /// Switches the cluster between raft and ZooKeeper mode, and returns how many milliseconds metadata
 /// changes were blocked.
-async fn switch(cluster: &LocalCluster, to: Mode) -> Result<i64> {
+async fn switch_mode(cluster: &LocalCluster, to: Mode) -> Result<i64> {
     let ended = cluster.switch_mode(to, LIMIT).await?;
-    let said = ended.said;
-    let report = ended.report.with_context(|| format!("the switch to {to} mode failed: {said}"))?;
+    let stderr = ended.stderr;
+    let report =
+        ended.report.with_context(|| format!("the switch to {to} mode failed: {stderr}"))?;
     report["freeze_ms"]
         .as_i64()
         .context("the switch report does not include the duration of the metadata pause")
@@ -222,7 +226,7 @@ fn servers(cluster: &LocalCluster) -> Result<Vec<Server>> {
 /// Polling the metadata of all partitions would cost the brokers more than the change being
 /// measured. Changes reach brokers in topic order, so only the last topic is polled. A final check
 /// of all topics is not timed.
-async fn until(
+async fn wait_for_partitions(
     cluster: &LocalCluster,
     since: Instant,
     otherwise: &str,
@@ -231,11 +235,11 @@ async fn until(
     let state = cluster.state()?;
     let brokers = state.of_role(Role::Broker).filter(|broker| broker.is_alive());
     let endpoints: Vec<String> = brokers.map(|broker| broker.endpoint()).collect();
-    let all: Vec<String> = (0..TOPICS).map(topic).collect();
-    let mut late = topic(TOPICS - 1);
+    let all: Vec<String> = (0..TOPICS).map(topic_name).collect();
+    let mut late = topic_name(TOPICS - 1);
     loop {
         for endpoint in &endpoints {
-            while wrong_topic(endpoint, slice::from_ref(&late), &wanted).await.is_some() {
+            while last_pending_topic(endpoint, slice::from_ref(&late), &wanted).await.is_some() {
                 if since.elapsed() >= LIMIT {
                     bail!(
                         "timed out after {} s: {endpoint} reports that {otherwise}",
@@ -248,7 +252,7 @@ async fn until(
         let right_after_s = since.elapsed().as_secs_f64();
         let mut wrong = None;
         for endpoint in &endpoints {
-            wrong = wrong.or(wrong_topic(endpoint, &all, &wanted).await);
+            wrong = wrong.or(last_pending_topic(endpoint, &all, &wanted).await);
         }
         match wrong {
             Some(topic) => late = topic,
@@ -259,7 +263,7 @@ async fn until(
 
 /// Asks one broker for metadata, and returns the last of `topics` whose partitions do not all
 /// satisfy `wanted`. If the request fails, returns the last of `topics`.
-async fn wrong_topic(
+async fn last_pending_topic(
     endpoint: &str,
     topics: &[String],
     wanted: &impl Fn(&MetadataResponsePartition) -> bool,
@@ -273,7 +277,7 @@ async fn wrong_topic(
     known.topics.iter().rfind(is_wrong).and_then(|it| it.name.as_ref()).map(ToString::to_string)
 }
 
-fn topic(number: i32) -> String {
+fn topic_name(number: i32) -> String {
     format!("topic-{number:03}")
 }
 

@@ -17,7 +17,7 @@ pub enum Compression {
 
 /// The quantity that [`Scenario::Growth`] increases tenfold to see how CPU time and memory scale.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Dimension {
+pub enum GrowthDimension {
     /// Scales the number of client connections to one broker.
     Connections,
     /// Scales the number of consumer groups, each with one member and one committed offset.
@@ -28,7 +28,7 @@ pub enum Dimension {
 
 /// A workload of pre-encoded requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Replay {
+pub enum ReplayWorkload {
     /// Measures the throughput of fetching a backlog from the page cache.
     CatchUp,
     /// Produces 100-byte records in batches of 1,000.
@@ -41,7 +41,7 @@ pub enum Replay {
     Replication,
 }
 
-impl Replay {
+impl ReplayWorkload {
     pub(crate) fn brokers(self) -> i32 {
         if self == Self::Replication { 3 } else { 1 }
     }
@@ -88,7 +88,7 @@ pub enum Scenario {
     /// The write outage after a broker gets SIGSTOP.
     Hang,
     /// The resource cost of ten times as many connections, groups or segments.
-    Growth(Dimension),
+    Growth(GrowthDimension),
     /// The throughput of a producer that commits every 100 ms, compared with an idempotent one.
     TransactionThroughput,
     /// Measures transactions per second, with one record per transaction.
@@ -99,7 +99,7 @@ pub enum Scenario {
     Partitions,
     /// Sends pre-encoded requests, which cost the client almost no CPU time, to servers that run on
     /// separate cores.
-    Replay(Replay),
+    Replay(ReplayWorkload),
 }
 
 impl Scenario {
@@ -120,18 +120,18 @@ impl Scenario {
         Self::FlushSlowDisk,
         Self::AfterBulkLoad,
         Self::Hang,
-        Self::Growth(Dimension::Connections),
-        Self::Growth(Dimension::Groups),
-        Self::Growth(Dimension::Segments),
+        Self::Growth(GrowthDimension::Connections),
+        Self::Growth(GrowthDimension::Groups),
+        Self::Growth(GrowthDimension::Segments),
         Self::TransactionThroughput,
         Self::TransactionRate,
         Self::TransactionalIds,
         Self::Partitions,
-        Self::Replay(Replay::CatchUp),
-        Self::Replay(Replay::SmallRecords),
-        Self::Replay(Replay::Throughput),
-        Self::Replay(Replay::Requests),
-        Self::Replay(Replay::Replication),
+        Self::Replay(ReplayWorkload::CatchUp),
+        Self::Replay(ReplayWorkload::SmallRecords),
+        Self::Replay(ReplayWorkload::Throughput),
+        Self::Replay(ReplayWorkload::Requests),
+        Self::Replay(ReplayWorkload::Replication),
     ];
 
     /// The scenarios named `name` or `name-*`. Empty for an unknown name.
@@ -143,7 +143,7 @@ impl Scenario {
 
     /// Whether this scenario is run during the warm-up. That is true of those that put a distinct
     /// kind of load on a running cluster.
-    pub(crate) fn is_work(self) -> bool {
+    pub(crate) fn runs_in_warm_up(self) -> bool {
         !matches!(self, Self::Idle | Self::AfterBulkLoad | Self::Replay(_))
             && !self.needs_new_cluster()
     }
@@ -255,7 +255,7 @@ impl fmt::Display for Compression {
     }
 }
 
-impl fmt::Display for Dimension {
+impl fmt::Display for GrowthDimension {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Connections => "connections",
@@ -267,7 +267,7 @@ impl fmt::Display for Dimension {
 
 /// Which performance targets apply when the two clusters' results are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Marks {
+pub enum Targets {
     /// Against Apache Kafka: Janus must be better by each metric's factor.
     Kafka,
     /// Raft mode against ZooKeeper mode: data plane metrics must agree within 5 %.
@@ -279,7 +279,7 @@ pub enum Marks {
 /// Whether lower or higher values of a metric are better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Better {
+pub enum BetterDirection {
     /// Lower is better, as for time and memory.
     Lower,
     /// Higher is better, as for throughput.
@@ -291,7 +291,7 @@ pub enum Better {
 pub(crate) struct Metric {
     pub name: &'static str,
     pub unit: &'static str,
-    pub better: Better,
+    pub better: BetterDirection,
     /// The factor by which Janus must beat Kafka on this metric.
     times_better: Option<f64>,
     data_plane: bool,
@@ -300,19 +300,19 @@ pub(crate) struct Metric {
 }
 
 impl Metric {
-    pub(crate) fn lower(name: &'static str, unit: &'static str) -> Self {
+    pub(crate) fn lower_is_better(name: &'static str, unit: &'static str) -> Self {
         Self {
             name,
             unit,
-            better: Better::Lower,
+            better: BetterDirection::Lower,
             times_better: None,
             data_plane: false,
             limit: None,
         }
     }
 
-    pub(crate) fn higher(name: &'static str, unit: &'static str) -> Self {
-        Self { better: Better::Higher, ..Self::lower(name, unit) }
+    pub(crate) fn higher_is_better(name: &'static str, unit: &'static str) -> Self {
+        Self { better: BetterDirection::Higher, ..Self::lower_is_better(name, unit) }
     }
 
     /// Requires Janus to be better than Kafka by this factor.
@@ -331,29 +331,29 @@ impl Metric {
         Self { limit: Some(limit), ..self }
     }
 
-    pub(crate) fn limit(&self, marks: Marks) -> Option<f64> {
-        self.limit.filter(|_| marks == Marks::Kafka)
+    pub(crate) fn limit(&self, marks: Targets) -> Option<f64> {
+        self.limit.filter(|_| marks == Targets::Kafka)
     }
 
     /// The factor by which Janus must beat the comparison cluster for this metric to pass.
-    pub(crate) fn mark(&self, marks: Marks) -> Option<f64> {
+    pub(crate) fn required_ratio(&self, marks: Targets) -> Option<f64> {
         match marks {
-            Marks::Kafka => self.times_better,
-            Marks::Modes => self.data_plane.then_some(0.95),
-            Marks::None => None,
+            Targets::Kafka => self.times_better,
+            Targets::Modes => self.data_plane.then_some(0.95),
+            Targets::None => None,
         }
     }
 }
 
 /// The values from one measurement.
-pub(crate) type Values = Vec<(Metric, f64)>;
+pub(crate) type MetricValues = Vec<(Metric, f64)>;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_name_means_one_scenario_or_a_group() {
+    fn a_name_selects_one_scenario_or_a_group() {
         assert_eq!(Scenario::named("idle"), [Scenario::Idle]);
         assert_eq!(Scenario::named("latency").len(), 3);
         assert_eq!(Scenario::named("latency-500"), [Scenario::Latency(500)]);
@@ -365,10 +365,10 @@ mod tests {
     }
 
     #[test]
-    fn marks_follow_what_is_compared() {
-        let metric = Metric::lower("server CPU", "s").times_better(5.0).data_plane();
-        assert_eq!(metric.mark(Marks::Kafka), Some(5.0));
-        assert_eq!(metric.mark(Marks::Modes), Some(0.95));
-        assert_eq!(metric.mark(Marks::None), None);
+    fn targets_depend_on_the_comparison_cluster() {
+        let metric = Metric::lower_is_better("server CPU", "s").times_better(5.0).data_plane();
+        assert_eq!(metric.required_ratio(Targets::Kafka), Some(5.0));
+        assert_eq!(metric.required_ratio(Targets::Modes), Some(0.95));
+        assert_eq!(metric.required_ratio(Targets::None), None);
     }
 }

@@ -31,8 +31,8 @@ use crate::measure;
 use crate::probe;
 use crate::replay;
 use crate::report::{Failure, Report, Rows, Side, Verdict};
-use crate::scenario::{Compression, Marks, Replay, Scenario};
-use crate::workload::{Sizes, load_of};
+use crate::scenario::{Compression, ReplayWorkload, Scenario, Targets};
+use crate::workload::{WorkloadSizes, load_of};
 
 /// How many seconds to idle before the scenario that creates thousands of partitions. Ext4 without
 /// a journal does not reuse a deleted inode for six minutes, and scans all such inodes whenever it
@@ -57,11 +57,10 @@ pub struct Options {
     /// targets.
     pub quick: bool,
     /// Which performance targets apply when the two clusters' results are compared.
-    pub marks: Marks,
+    pub marks: Targets,
 }
 
-/// One of the clusters being benchmarked.
-struct Subject<'a> {
+struct BenchmarkedCluster<'a> {
     side: Side,
     cluster: &'a mut dyn Cluster,
     warm_up_s: u64,
@@ -69,48 +68,55 @@ struct Subject<'a> {
 
 struct Run<'a> {
     options: &'a Options,
-    sizes: Sizes,
-    subjects: Vec<Subject<'a>>,
+    sizes: WorkloadSizes,
+    subjects: Vec<BenchmarkedCluster<'a>>,
     rows: Rows,
     failures: Vec<Failure>,
     settings: Vec<(String, Vec<String>)>,
     others: Option<(f64, String)>,
-    tell: &'a (dyn Fn(&str) + Sync),
+    on_progress: &'a (dyn Fn(&str) + Sync),
 }
 
-/// Runs the benchmark and stops both clusters. `tell` receives progress messages. A caller that
-/// drops the future must stop the clusters itself.
+/// Runs the benchmark and stops both clusters. `on_progress` receives progress messages. A caller
+/// that drops the future must stop the clusters itself.
 pub async fn run(
     options: &Options,
     janus: &mut dyn Cluster,
     peer: Option<&mut dyn Cluster>,
-    tell: &(dyn Fn(&str) + Sync),
+    on_progress: &(dyn Fn(&str) + Sync),
 ) -> Result<Report> {
     let date = jiff::ZonedDateTime::now().strftime("%Y-%m-%dT%H:%M:%S%:z").to_string();
     // Read the git commit first, because the source tree may be edited during the run.
-    let commit = commit();
+    let commit = git_commit();
     let temporary = std::env::temp_dir();
-    let before = Calibration::take(&temporary)?;
+    let before = Calibration::measure(&temporary)?;
     let settings = settings(janus, peer.as_deref());
     let names = (janus.name(), peer.as_ref().map(|peer| peer.name()));
 
     // List Janus first. Clusters warm up in reverse order, so Janus warms up last and starts the
     // first round without being paused.
-    let janus = Subject { side: Side::Janus, cluster: janus, warm_up_s: options.janus_warm_up_s };
-    let peer =
-        peer.map(|cluster| Subject { side: Side::Peer, cluster, warm_up_s: options.warm_up_s });
+    let janus = BenchmarkedCluster {
+        side: Side::Janus,
+        cluster: janus,
+        warm_up_s: options.janus_warm_up_s,
+    };
+    let peer = peer.map(|cluster| BenchmarkedCluster {
+        side: Side::Peer,
+        cluster,
+        warm_up_s: options.warm_up_s,
+    });
     let mut run = Run {
         options,
-        sizes: if options.quick { Sizes::QUICK } else { Sizes::FULL },
+        sizes: if options.quick { WorkloadSizes::QUICK } else { WorkloadSizes::FULL },
         subjects: [Some(janus), peer].into_iter().flatten().collect(),
         rows: Rows::new(options.turns, options.marks),
         failures: Vec::new(),
         settings,
         others: None,
-        tell,
+        on_progress,
     };
     let warm_up_s = run.subjects.iter().map(|subject| subject.warm_up_s).collect();
-    let done = run.all().await;
+    let done = run.run_all().await;
     let mut bootstraps = run.subjects.iter().flat_map(|it| it.cluster.bootstrap());
     let is_secure = bootstraps.any(|it| it.credentials.is_secure());
     for subject in &mut run.subjects {
@@ -118,26 +124,26 @@ pub async fn run(
     }
     done?;
 
-    let after = Calibration::take(&temporary)?;
+    let after = Calibration::measure(&temporary)?;
     let mut remarks = Vec::new();
     if is_secure {
         remarks.push(format!("clients and replication used SASL_SSL, with {} ACLs", acls::COUNT));
     }
-    let moved = before.moved(&after);
+    let moved = before.drift(&after);
     if !moved.is_empty() {
         remarks.push(format!("machine performance changed during the run: {}", moved.join(", ")));
     }
     if let Some((cores, place)) = run.others.filter(|(cores, _)| *cores > OTHERS_CORES_MAX) {
         remarks.push(format!("other processes used up to {cores:.2} cores ({place})"));
     }
-    let rows = run.rows.judged();
+    let rows = run.rows.evaluate();
     Ok(Report {
         verdict: Verdict::of(&rows, &run.failures, options.quick),
         janus: names.0,
         peer: names.1,
         date,
         commit,
-        machine: Machine::this(),
+        machine: Machine::current(),
         quick: options.quick,
         turns: options.turns,
         warm_up_s,
@@ -150,7 +156,7 @@ pub async fn run(
 }
 
 impl Run<'_> {
-    async fn all(&mut self) -> Result<()> {
+    async fn run_all(&mut self) -> Result<()> {
         let chosen = &self.options.scenarios;
         let of = |phase: &dyn Fn(&Scenario) -> bool| -> Vec<Scenario> {
             Scenario::ALL.into_iter().filter(|it| chosen.contains(it) && phase(it)).collect()
@@ -161,7 +167,7 @@ impl Run<'_> {
             !it.needs_new_cluster() && !matches!(it, Scenario::Partitions | Scenario::Replay(_))
         });
 
-        for (turn, index) in self.turns(!cold.is_empty()) {
+        for (turn, index) in self.measurement_order(!cold.is_empty()) {
             for scenario in &cold {
                 self.measure(*scenario, turn, index).await;
             }
@@ -171,7 +177,7 @@ impl Run<'_> {
                 Scenario::Replay(kind) if kind.brokers() == brokers => Some(kind),
                 _ => None,
             });
-            self.replays(&Vec::from_iter(kinds)).await?;
+            self.run_replays(&Vec::from_iter(kinds)).await?;
         }
         if loads.is_empty() && partitions.is_empty() {
             return Ok(());
@@ -181,14 +187,14 @@ impl Run<'_> {
         }
         for scenarios in [loads, partitions] {
             if scenarios.contains(&Scenario::Partitions) && !self.options.quick {
-                (self.tell)(&format!("waiting {REST_S} s for the file system to settle"));
+                (self.on_progress)(&format!("waiting {REST_S} s for the file system to settle"));
                 tokio::time::sleep(Duration::from_secs(REST_S)).await;
             }
-            for (turn, index) in self.turns(!scenarios.is_empty()) {
+            for (turn, index) in self.measurement_order(!scenarios.is_empty()) {
                 let subject = &mut self.subjects[index];
                 let name = subject.cluster.name();
                 if let Err(error) = resume(subject).await {
-                    self.fail(name, "resume", turn, &error);
+                    self.record_failure(name, "resume", turn, &error);
                     self.subjects[index].cluster.pause().await?;
                     continue;
                 }
@@ -203,13 +209,13 @@ impl Run<'_> {
 
     /// Runs the scenarios that resend pre-encoded requests, on one new cluster per system. All of
     /// `kinds` must need the same number of brokers.
-    async fn replays(&mut self, kinds: &[Replay]) -> Result<()> {
+    async fn run_replays(&mut self, kinds: &[ReplayWorkload]) -> Result<()> {
         let Some(brokers) = kinds.first().map(|it| it.brokers()) else { return Ok(()) };
         let alternates = self.subjects.len() > 1;
-        for Subject { cluster, warm_up_s, .. } in self.subjects.iter_mut().rev() {
+        for BenchmarkedCluster { cluster, warm_up_s, .. } in self.subjects.iter_mut().rev() {
             let name =
                 format!("{}, replay with {}", cluster.name(), plural(brokers as usize, "broker"));
-            (self.tell)(&format!("{name}: starting and warming up"));
+            (self.on_progress)(&format!("{name}: starting and warming up"));
             let started = replay::start(*cluster, brokers, kinds, *warm_up_s).await;
             let settings = started.with_context(|| format!("warm-up of {name} failed"))?;
             self.settings.push((name, settings));
@@ -217,11 +223,11 @@ impl Run<'_> {
                 cluster.pause().await?;
             }
         }
-        for (turn, index) in self.turns(true) {
+        for (turn, index) in self.measurement_order(true) {
             if alternates
                 && let Err(error) = replay::resume(self.subjects[index].cluster, kinds[0]).await
             {
-                self.fail(self.subjects[index].cluster.name(), "resume", turn, &error);
+                self.record_failure(self.subjects[index].cluster.name(), "resume", turn, &error);
                 self.subjects[index].cluster.pause().await?;
                 continue;
             }
@@ -240,7 +246,7 @@ impl Run<'_> {
 
     /// The order of measurements, as (round, cluster index). The two clusters take turns going
     /// first: A B, B A, A B, and so on.
-    fn turns(&self, any: bool) -> Vec<(u32, usize)> {
+    fn measurement_order(&self, any: bool) -> Vec<(u32, usize)> {
         let turns = if any { self.options.turns } else { 0 };
         let subjects = self.subjects.len();
         let order = |turn: u32| -> Vec<usize> {
@@ -255,7 +261,7 @@ impl Run<'_> {
     async fn warm_up(&mut self, index: usize) -> Result<()> {
         let subject = &mut self.subjects[index];
         let (name, seconds) = (subject.cluster.name(), subject.warm_up_s);
-        (self.tell)(&format!("{name}: starting, then warming up for {seconds} s"));
+        (self.on_progress)(&format!("{name}: starting, then warming up for {seconds} s"));
         let warmed = async {
             subject.cluster.prepare().await?;
             subject.cluster.launch().await?;
@@ -280,9 +286,14 @@ impl Run<'_> {
         match measure::measure(scenario, subject.cluster, self.sizes).await {
             Ok(measured) => {
                 let figures = measured.values.iter().map(|(metric, value)| {
-                    format!("{} {} {}", metric.name, crate::markdown::number(*value), metric.unit)
+                    format!(
+                        "{} {} {}",
+                        metric.name,
+                        crate::markdown::format_number(*value),
+                        metric.unit
+                    )
                 });
-                (self.tell)(&format!("{place}: {}", figures.collect::<Vec<_>>().join(", ")));
+                (self.on_progress)(&format!("{place}: {}", figures.collect::<Vec<_>>().join(", ")));
                 for (metric, value) in &measured.values {
                     self.rows.put(scenario, metric, side, turn, *value);
                 }
@@ -297,23 +308,29 @@ impl Run<'_> {
                     true => None,
                     false => subject.cluster.servers().err(),
                 };
-                self.fail(name, &scenario.to_string(), turn, &ended.unwrap_or(error));
+                self.record_failure(name, &scenario.to_string(), turn, &ended.unwrap_or(error));
             }
         }
     }
 
-    fn fail(&mut self, cluster: String, scenario: &str, turn: u32, error: &anyhow::Error) {
+    fn record_failure(
+        &mut self,
+        cluster: String,
+        scenario: &str,
+        turn: u32,
+        error: &anyhow::Error,
+    ) {
         let reason = format!("{error:#}");
-        (self.tell)(&format!("{scenario}, {cluster}, round {}: FAILED: {reason}", turn + 1));
+        (self.on_progress)(&format!("{scenario}, {cluster}, round {}: FAILED: {reason}", turn + 1));
         let scenario = scenario.to_owned();
         self.failures.push(Failure { cluster, scenario, turn: turn + 1, reason });
     }
 }
 
-async fn resume(subject: &mut Subject<'_>) -> Result<()> {
+async fn resume(subject: &mut BenchmarkedCluster<'_>) -> Result<()> {
     subject.cluster.resume().await?;
     probe::wait_until_serving(&subject.cluster.bootstrap()?).await?;
-    measure::wake_up(subject.cluster).await
+    measure::warm_up_after_pause(subject.cluster).await
 }
 
 /// The settings needed to reproduce the run.
@@ -322,7 +339,7 @@ fn settings(janus: &dyn Cluster, peer: Option<&dyn Cluster>) -> Vec<(String, Vec
         settings.iter().map(|(key, value)| format!("{key}={value}")).collect()
     };
     let of = |scenario| {
-        let load = load_of(scenario, Sizes::FULL).expect("these scenarios are loads");
+        let load = load_of(scenario, WorkloadSizes::FULL).expect("these scenarios are loads");
         pairs(producer::settings(&load))
     };
     let mut topics = vec!["16 partitions".to_owned(), "3 replicas".to_owned()];
@@ -347,7 +364,7 @@ fn settings(janus: &dyn Cluster, peer: Option<&dyn Cluster>) -> Vec<(String, Vec
 }
 
 /// The commit of the source tree in the current directory, noting uncommitted changes.
-fn commit() -> Option<String> {
+fn git_commit() -> Option<String> {
     let git = |arguments: &[&str]| {
         let output = Command::new("git").args(arguments).output().ok()?;
         let text = String::from_utf8(output.stdout).ok()?;

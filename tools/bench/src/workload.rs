@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::load::{Batching, Load, PARTITIONS, Pace};
-use crate::machine::Usage;
-use crate::probe::Afterwards;
-use crate::scenario::{Compression, Scenario, Values};
+use crate::load::{Batching, Load, PARTITIONS, SendRate};
+use crate::machine::CpuUsage;
+use crate::probe::TopicCleanup;
+use crate::scenario::{Compression, MetricValues, Scenario};
 
 /// The settings of a topic that syncs before every acknowledgement.
 pub(crate) const SYNCED: &[(&str, &str)] = &[("flush.messages", "1")];
@@ -19,7 +19,7 @@ const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The record counts and durations of a measurement.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Sizes {
+pub(crate) struct WorkloadSizes {
     pub throughput_records: u64,
     pub small_records: u64,
     /// The time limit of an unthrottled load.
@@ -37,11 +37,11 @@ pub(crate) struct Sizes {
     /// `Scenario::Growth` compares.
     pub growth: u32,
     /// Whether to delete each load's topic after the measurement.
-    pub afterwards: Afterwards,
-    pub partitions_afterwards: Afterwards,
+    pub afterwards: TopicCleanup,
+    pub partitions_afterwards: TopicCleanup,
 }
 
-impl Sizes {
+impl WorkloadSizes {
     pub(crate) const FULL: Self = Self {
         // 1 GB of 1 KiB records.
         throughput_records: 976_562,
@@ -55,10 +55,10 @@ impl Sizes {
         partitions: 1_000,
         transactional_ids: 100_000,
         growth: 10_000,
-        afterwards: Afterwards::Delete,
+        afterwards: TopicCleanup::Delete,
         // Keep the topic: deleting its many files would slow down file creation in the next round
         // (see `schedule`).
-        partitions_afterwards: Afterwards::Keep,
+        partitions_afterwards: TopicCleanup::Keep,
     };
 
     pub(crate) const QUICK: Self = Self {
@@ -73,8 +73,8 @@ impl Sizes {
         partitions: 100,
         transactional_ids: 2_000,
         growth: 500,
-        afterwards: Afterwards::Delete,
-        partitions_afterwards: Afterwards::Keep,
+        afterwards: TopicCleanup::Delete,
+        partitions_afterwards: TopicCleanup::Keep,
     };
 
     /// The sizes of the short load that warms a cluster up again after a pause.
@@ -82,7 +82,7 @@ impl Sizes {
         throughput_records: 200_000,
         seconds_max: 5,
         measures_floor: false,
-        afterwards: Afterwards::Keep,
+        afterwards: TopicCleanup::Keep,
         ..Self::QUICK
     };
 
@@ -100,33 +100,33 @@ impl Sizes {
             partitions: 200,
             transactional_ids: 0,
             growth: 0,
-            afterwards: Afterwards::Delete,
-            partitions_afterwards: Afterwards::Delete,
+            afterwards: TopicCleanup::Delete,
+            partitions_afterwards: TopicCleanup::Delete,
         }
     }
 }
 
 /// One scenario's metric values, and the CPU usage of unrelated processes during the measurement.
 #[derive(Debug)]
-pub(crate) struct Measured {
-    pub values: Values,
+pub(crate) struct Measurement {
+    pub values: MetricValues,
     pub others_cores: f64,
 }
 
-impl Measured {
-    pub(crate) fn new(usage: &Usage, values: Values) -> Self {
+impl Measurement {
+    pub(crate) fn new(usage: &CpuUsage, values: MetricValues) -> Self {
         Self { values, others_cores: usage.others_s / usage.wall_s }
     }
 }
 
 /// The produce and consume workload of a scenario. `None` if the scenario does not consist of
 /// exactly one workload.
-pub(crate) fn load_of(scenario: Scenario, sizes: Sizes) -> Option<Load> {
+pub(crate) fn load_of(scenario: Scenario, sizes: WorkloadSizes) -> Option<Load> {
     let flat_out = Load {
         value_bytes: 1024,
         partitions: PARTITIONS,
         compression: Compression::Plain,
-        pace: Pace::FlatOut,
+        pace: SendRate::FlatOut,
         batching: Batching::Throughput,
         commit_interval: None,
         records_max: sizes.throughput_records,
@@ -148,7 +148,7 @@ pub(crate) fn load_of(scenario: Scenario, sizes: Sizes) -> Option<Load> {
             ..flat_out
         }),
         Scenario::Latency(rate) => Some(Load {
-            pace: Pace::PerSecond(rate),
+            pace: SendRate::PerSecond(rate),
             batching: Batching::Latency,
             records_max: u64::MAX,
             seconds_max: sizes.latency_s,

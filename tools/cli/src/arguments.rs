@@ -36,7 +36,7 @@ const BOOTSTRAP_DEFAULT: &str = "localhost:9092";
 )]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    pub common: Common,
+    pub common: GlobalOptions,
     #[command(subcommand)]
     command: Command,
 }
@@ -44,7 +44,7 @@ pub(crate) struct Arguments {
 /// The flags of every command.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Common options")]
-pub(crate) struct Common {
+pub(crate) struct GlobalOptions {
     /// Output format [default: table on a terminal, otherwise plain]
     #[arg(short, long, global = true, value_enum, value_name = "FORMAT")]
     output: Option<Format>,
@@ -77,7 +77,7 @@ pub(crate) struct Common {
 
 /// The cluster that a command talks to, and how it was chosen.
 #[derive(Debug)]
-enum Chosen {
+enum SelectedCluster {
     /// An explicit address, or that of a local cluster.
     Address(String),
     /// A cluster connection saved with `janus context add`.
@@ -211,7 +211,7 @@ impl Arguments {
     }
 }
 
-impl Common {
+impl GlobalOptions {
     pub(crate) fn timeout(&self) -> Duration {
         Duration::from_secs(self.timeout)
     }
@@ -233,7 +233,8 @@ impl Common {
     }
 
     fn local_cluster(&self, binaries: PathBuf) -> Result<LocalCluster> {
-        Ok(LocalCluster::new(&self.data_folder(), binaries)?.with_credentials(self.credentials()))
+        Ok(LocalCluster::new(&self.data_directory(), binaries)?
+            .with_credentials(self.credentials()))
     }
 
     /// The local cluster, for commands that stop servers or inject faults.
@@ -248,7 +249,7 @@ impl Common {
         let named = match (&self.context, &self.bootstrap) {
             (Some(name), _) => format!("--context {name}"),
             (_, Some(address)) => format!("--bootstrap {address}"),
-            (None, None) if self.names_bootstrap() => "JANUS_BOOTSTRAP".to_owned(),
+            (None, None) if self.is_bootstrap_specified() => "JANUS_BOOTSTRAP".to_owned(),
             (None, None) => return Ok(()),
         };
         let reason = format!(
@@ -257,43 +258,42 @@ impl Common {
         Err(Usage::new(reason).into())
     }
 
-    fn data_folder(&self) -> PathBuf {
-        choose_data(self.data.as_deref(), std::env::var_os("JANUS_DATA"))
+    fn data_directory(&self) -> PathBuf {
+        choose_data_directory(self.data.as_deref(), std::env::var_os("JANUS_DATA"))
     }
 
     /// The local cluster, if it exists and the command targets it.
     pub(crate) fn local(&self) -> Result<Option<LocalCluster>> {
         let cluster = self.cluster()?;
-        let is_meant = !self.names_bootstrap() && cluster.state_if_any()?.is_some();
+        let is_meant = !self.is_bootstrap_specified() && cluster.state_if_any()?.is_some();
         Ok(is_meant.then_some(cluster))
     }
 
     /// Whether a flag or the environment selects the cluster by address or context.
-    pub(crate) fn names_bootstrap(&self) -> bool {
+    pub(crate) fn is_bootstrap_specified(&self) -> bool {
         self.bootstrap.is_some()
             || self.context.is_some()
             || (self.data.is_none() && environment_bootstrap().is_some())
     }
 
     /// The value of `--bootstrap`.
-    pub(crate) fn named_bootstrap(&self) -> Option<String> {
+    pub(crate) fn bootstrap_flag(&self) -> Option<String> {
         self.bootstrap.clone()
     }
 
     /// The absolute path given to `--secret-file`, so that it stays valid in any directory.
-    pub(crate) fn named_secret_file(&self) -> Result<Option<PathBuf>> {
+    pub(crate) fn secret_file_flag(&self) -> Result<Option<PathBuf>> {
         let path = self.secret_file.as_deref().map(std::path::absolute).transpose();
         path.context("cannot determine the current directory")
     }
 
     /// The absolute path given to `--command-config`.
-    pub(crate) fn named_command_config(&self) -> Result<Option<PathBuf>> {
+    pub(crate) fn command_config_flag(&self) -> Result<Option<PathBuf>> {
         let path = self.command_config.as_deref().map(std::path::absolute).transpose();
         path.context("cannot determine the current directory")
     }
 
-    /// Whether a flag selects credentials.
-    pub(crate) fn names_credentials(&self) -> bool {
+    pub(crate) fn has_credential_flags(&self) -> bool {
         self.command_config.is_some()
             || (self.context.is_some() && self.saved_command_config().is_some())
     }
@@ -307,8 +307,8 @@ impl Common {
     }
 
     fn saved_command_config(&self) -> Option<PathBuf> {
-        match self.choose() {
-            Ok(Chosen::Context(context)) => context.command_config,
+        match self.select_cluster() {
+            Ok(SelectedCluster::Context(context)) => context.command_config,
             // Ignore a failure to select the cluster, because a command that needs one reports the
             // error later.
             _ => None,
@@ -326,14 +326,14 @@ impl Common {
             return self.load_local_credentials();
         }
         let variable = std::env::var_os("JANUS_COMMAND_CONFIG").filter(|it| !it.is_empty());
-        self.load(self.saved_command_config().or(variable.map(PathBuf::from)))
+        self.load_command_config(self.saved_command_config().or(variable.map(PathBuf::from)))
     }
 
     /// Reads the credentials of the local cluster, which need not exist yet.
     pub(crate) fn load_local_credentials(&self) -> Result<()> {
         let cluster = self.cluster()?;
         let exists = cluster.state_if_any()?.is_some();
-        self.load(cluster.client_properties().filter(|_| exists))
+        self.load_command_config(cluster.client_properties().filter(|_| exists))
     }
 
     /// Reads the credentials for the lab and the demo, whose clients cannot refresh tokens.
@@ -347,7 +347,7 @@ impl Common {
         Ok(())
     }
 
-    fn load(&self, default: Option<PathBuf>) -> Result<()> {
+    fn load_command_config(&self, default: Option<PathBuf>) -> Result<()> {
         let Some(path) = self.command_config.clone().or(default) else { return Ok(()) };
         ::config::client_properties::warnings(&path).iter().for_each(|it| self.output().warn(it));
         let loaded = Credentials::read(&path).map_err(|it| Usage::new(it.to_string()))?;
@@ -361,37 +361,37 @@ impl Common {
 
     /// Selects the cluster to connect to. Flags take precedence over environment variables, which
     /// take precedence over a local cluster in the default data directory.
-    fn choose(&self) -> Result<Chosen> {
+    fn select_cluster(&self) -> Result<SelectedCluster> {
         if let Some(bootstrap) = &self.bootstrap {
-            return Ok(Chosen::Address(bootstrap.clone()));
+            return Ok(SelectedCluster::Address(bootstrap.clone()));
         }
         if let Some(name) = &self.context {
-            return Ok(Chosen::Context(Contexts::read()?.named(name)?.clone()));
+            return Ok(SelectedCluster::Context(Contexts::read()?.named(name)?.clone()));
         }
         let cluster = self.cluster()?;
         if self.data.is_some() {
-            return Ok(Chosen::Address(cluster.state()?.bootstrap()));
+            return Ok(SelectedCluster::Address(cluster.state()?.bootstrap()));
         }
         if let Some(bootstrap) = environment_bootstrap() {
-            return Ok(Chosen::Address(bootstrap));
+            return Ok(SelectedCluster::Address(bootstrap));
         }
         if let Some(local) = cluster.state_if_any()? {
-            return Ok(Chosen::Address(local.bootstrap()));
+            return Ok(SelectedCluster::Address(local.bootstrap()));
         }
         let contexts = Contexts::read()?;
         match &contexts.used {
-            Some(name) => Ok(Chosen::Context(contexts.named(name)?.clone())),
-            None => Ok(Chosen::Unnamed),
+            Some(name) => Ok(SelectedCluster::Context(contexts.named(name)?.clone())),
+            None => Ok(SelectedCluster::Unnamed),
         }
     }
 
     /// `HOST:PORT,...` of the cluster that the command talks to.
     pub(crate) fn bootstrap(&self) -> Result<Bootstrap> {
-        let list = match self.choose()? {
-            Chosen::Address(bootstrap) => bootstrap,
-            Chosen::Context(context) => context.bootstrap,
-            Chosen::Unnamed => {
-                let data = self.data_folder();
+        let list = match self.select_cluster()? {
+            SelectedCluster::Address(bootstrap) => bootstrap,
+            SelectedCluster::Context(context) => context.bootstrap,
+            SelectedCluster::Unnamed => {
+                let data = self.data_directory();
                 self.output().note(format!(
                     "no cluster specified and none found in {}; connecting to {BOOTSTRAP_DEFAULT}",
                     data.display()
@@ -407,11 +407,11 @@ impl Common {
 
     /// Asks for confirmation before a deletion if no cluster was specified, or if the selected
     /// context (a saved connection) was added with `--ask`.
-    pub(crate) fn agree_to_delete(&self, what: &str, yes: bool) -> Result<()> {
-        let (where_, needs_a_person) = match self.choose()? {
-            Chosen::Context(context) if context.ask => (context.bootstrap, true),
-            Chosen::Unnamed => (BOOTSTRAP_DEFAULT.to_owned(), false),
-            Chosen::Address(_) | Chosen::Context(_) => return Ok(()),
+    pub(crate) fn confirm_deletion(&self, what: &str, yes: bool) -> Result<()> {
+        let (where_, needs_a_person) = match self.select_cluster()? {
+            SelectedCluster::Context(context) if context.ask => (context.bootstrap, true),
+            SelectedCluster::Unnamed => (BOOTSTRAP_DEFAULT.to_owned(), false),
+            SelectedCluster::Address(_) | SelectedCluster::Context(_) => return Ok(()),
         };
         match yes || !(needs_a_person || can_prompt()) {
             true => Ok(()),
@@ -421,9 +421,9 @@ impl Common {
 
     /// The cluster secret, which authenticates this tool to remote controllers.
     pub(crate) fn secret(&self) -> Result<Option<Secret>> {
-        let saved = match self.choose()? {
-            Chosen::Context(context) => context.secret_file,
-            Chosen::Address(_) | Chosen::Unnamed => None,
+        let saved = match self.select_cluster()? {
+            SelectedCluster::Context(context) => context.secret_file,
+            SelectedCluster::Address(_) | SelectedCluster::Unnamed => None,
         };
         let path = self.secret_file.clone().or(saved);
         Ok(path.as_deref().map(Secret::read).transpose()?)
@@ -450,7 +450,7 @@ impl Common {
     }
 }
 
-fn choose_data(flag: Option<&Path>, environment: Option<OsString>) -> PathBuf {
+fn choose_data_directory(flag: Option<&Path>, environment: Option<OsString>) -> PathBuf {
     let environment = || environment.filter(|value| !value.is_empty()).map(PathBuf::from);
     flag.map(Path::to_owned).or_else(environment).unwrap_or_else(|| DATA_DEFAULT.into())
 }
@@ -460,7 +460,7 @@ fn environment_bootstrap() -> Option<String> {
 }
 
 /// Parses `key=value` of a flag.
-pub(crate) fn key_value(text: &str) -> Result<(String, String), Usage> {
+pub(crate) fn parse_key_value(text: &str) -> Result<(String, String), Usage> {
     match text.split_once('=') {
         Some((key, value)) if !key.trim().is_empty() => {
             Ok((key.trim().to_owned(), value.to_owned()))
@@ -499,17 +499,20 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_is_stronger_than_the_environment() {
-        assert_eq!(choose_data(None, None), Path::new("janus-data"));
-        assert_eq!(choose_data(None, Some("/e".into())), Path::new("/e"));
-        assert_eq!(choose_data(None, Some("".into())), Path::new("janus-data"));
-        assert_eq!(choose_data(Some(Path::new("/f")), Some("/e".into())), Path::new("/f"));
+    fn a_flag_overrides_the_environment() {
+        assert_eq!(choose_data_directory(None, None), Path::new("janus-data"));
+        assert_eq!(choose_data_directory(None, Some("/e".into())), Path::new("/e"));
+        assert_eq!(choose_data_directory(None, Some("".into())), Path::new("janus-data"));
+        assert_eq!(
+            choose_data_directory(Some(Path::new("/f")), Some("/e".into())),
+            Path::new("/f")
+        );
     }
 
     #[test]
-    fn key_values_keep_what_stands_behind_the_first_sign() {
-        assert_eq!(key_value("a=b=c").unwrap(), ("a".into(), "b=c".into()));
-        assert!(key_value("a").is_err());
-        assert!(key_value("=b").is_err());
+    fn a_key_value_is_split_at_the_first_equals_sign() {
+        assert_eq!(parse_key_value("a=b=c").unwrap(), ("a".into(), "b=c".into()));
+        assert!(parse_key_value("a").is_err());
+        assert!(parse_key_value("=b").is_err());
     }
 }

@@ -2,7 +2,7 @@
 //! `\n`, `\\`.
 
 /// Appends the character for `\` followed by `letter`. Unknown escapes are kept as they are.
-pub(crate) fn push(text: &mut String, letter: Option<char>) {
+pub(crate) fn push_unescaped(text: &mut String, letter: Option<char>) {
     match letter {
         Some('n') => text.push('\n'),
         Some('t') => text.push('\t'),
@@ -18,7 +18,7 @@ pub(crate) fn unescape(text: &str) -> String {
     let mut letters = text.chars();
     while let Some(letter) = letters.next() {
         match letter {
-            '\\' => push(&mut meant, letters.next()),
+            '\\' => push_unescaped(&mut meant, letters.next()),
             other => meant.push(other),
         }
     }
@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tab_can_be_typed() {
+    fn backslash_escapes_are_expanded() {
         assert_eq!(unescape(r"\t"), "\t");
         assert_eq!(unescape(r"a\\t\x=\"), r"a\t\x=\");
     }

@@ -34,7 +34,7 @@ use arguments::Arguments;
 /// The exit status is 3.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct Unknown(pub(crate) String);
+pub(crate) struct Inconclusive(pub(crate) String);
 
 /// The error for a failure that the command has already printed. The exit status is 1, and no
 /// further message is printed.
@@ -79,7 +79,7 @@ async fn run(build: Build) -> ExitCode {
             output::print_stderr(&format!("error: {error:#}"));
             ExitCode::from(match error {
                 _ if error.is::<Usage>() => 2,
-                _ if error.is::<Unknown>() => 3,
+                _ if error.is::<Inconclusive>() => 3,
                 _ => 1,
             })
         }

@@ -9,9 +9,9 @@ use rdkafka::consumer::ConsumerContext;
 
 /// A client context that supplies OAUTHBEARER tokens to librdkafka.
 #[derive(Clone, Debug)]
-pub(crate) struct Tokens(pub Credentials);
+pub(crate) struct OAuthContext(pub Credentials);
 
-impl ClientContext for Tokens {
+impl ClientContext for OAuthContext {
     const ENABLE_REFRESH_OAUTH_TOKEN: bool = true;
 
     fn generate_oauth_token(&self, _: Option<&str>) -> Result<OAuthToken, Box<dyn Error>> {
@@ -24,4 +24,4 @@ impl ClientContext for Tokens {
     }
 }
 
-impl ConsumerContext for Tokens {}
+impl ConsumerContext for OAuthContext {}

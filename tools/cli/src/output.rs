@@ -66,7 +66,7 @@ impl Output {
     }
 
     /// Prints a result as JSON or as one sentence, depending on the output format.
-    pub(crate) fn say<T: Serialize>(
+    pub(crate) fn show_message<T: Serialize>(
         &self,
         document: &T,
         sentence: impl FnOnce() -> String,

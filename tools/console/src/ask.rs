@@ -14,12 +14,12 @@ use serde_json::{Value, json, to_value};
 
 use crate::headline::Headline;
 use crate::layout::{Layout, TopicPartition};
-use crate::links::Links;
-use crate::observe::{Observer, ends, now_ms};
+use crate::links::BrokerConnections;
+use crate::observe::{ClusterMonitor, now_ms, query_offsets};
 use crate::read::read_one;
 use crate::settings::ConfigRow;
-use crate::view::{GroupRow, Series};
-use crate::watch::Ends;
+use crate::view::{GroupRow, RateSeries};
+use crate::watch::EndOffsets;
 
 /// The timeout of one broker request.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -27,7 +27,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A query from the web page.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(tag = "ask", rename_all = "snake_case", deny_unknown_fields)]
-pub(crate) enum Question {
+pub(crate) enum Query {
     /// The current or most recent mode switch.
     Mode,
     /// Requests the topics whose names contain the search text.
@@ -97,7 +97,7 @@ struct TopicView {
     size_bytes: Option<u64>,
     /// The total size of all replicas, in bytes.
     stored_bytes: Option<u64>,
-    rates: Series,
+    rates: RateSeries,
     groups: Vec<GroupRow>,
     /// The broker IDs, in column order: character `i` of each partition's `letters` encodes the
     /// state of its replica on `brokers[i]`.
@@ -120,36 +120,36 @@ struct PartitionRow {
     size_bytes: Option<u64>,
 }
 
-impl Observer {
-    pub(crate) async fn answer(&self, question: Question) -> Result<Value> {
+impl ClusterMonitor {
+    pub(crate) async fn run_query(&self, question: Query) -> Result<Value> {
         Ok(match question {
-            Question::Topics { find } => to_value(self.known().topic_rows(&find))?,
-            Question::Topic { name } => to_value(self.topic(&name).await?)?,
-            Question::Config { topic } => {
+            Query::Topics { find } => to_value(self.lock_model().topic_rows(&find))?,
+            Query::Topic { name } => to_value(self.topic(&name).await?)?,
+            Query::Config { topic } => {
                 let configs =
                     self.client().await?.describe_configs(&Resource::topic(&topic)).await?;
                 to_value(ConfigRow::all(&configs))?
             }
-            Question::Broker { id } => to_value(self.known().broker_details(id))?,
-            Question::BrokerConfig { id } => {
+            Query::Broker { id } => to_value(self.lock_model().broker_details(id))?,
+            Query::BrokerConfig { id } => {
                 let configs = self.client().await?.describe_configs(&Resource::broker(id)).await?;
                 to_value(ConfigRow::all(&configs))?
             }
-            Question::GroupList { find } => to_value(self.list_groups(&find).await)?,
-            Question::Transactions { find } => to_value(self.list_transactions(&find).await)?,
-            Question::HangingTransactions => to_value(self.list_hanging_transactions().await?)?,
-            Question::Users { find } => to_value(self.list_users(&find).await)?,
-            Question::Acls { find } => to_value(self.list_acls(&find).await)?,
-            Question::Record { topic, partition, offset, isolation } => {
+            Query::GroupList { find } => to_value(self.list_groups(&find).await)?,
+            Query::Transactions { find } => to_value(self.list_transactions(&find).await)?,
+            Query::HangingTransactions => to_value(self.list_hanging_transactions().await?)?,
+            Query::Users { find } => to_value(self.list_users(&find).await)?,
+            Query::Acls { find } => to_value(self.list_acls(&find).await)?,
+            Query::Record { topic, partition, offset, isolation } => {
                 to_value(read_one(self, &topic, partition, offset, isolation).await?)?
             }
-            Question::Mode => to_value(&*locks::lock(&self.switching))?,
-            Question::Groups => to_value(self.known().group_list())?,
-            Question::Group { name } => {
+            Query::Mode => to_value(&*locks::lock(&self.switching))?,
+            Query::Groups => to_value(self.lock_model().group_list())?,
+            Query::Group { name } => {
                 let group: Group = self.client().await?.describe_group(&name).await?;
-                json!({ "at_ms": now_ms(), "group": group, "pace": self.known().pace_of(&name) })
+                json!({ "at_ms": now_ms(), "group": group, "pace": self.lock_model().group_rates(&name) })
             }
-            Question::PlanReset { group, topic, partition, to } => {
+            Query::PlanReset { group, topic, partition, to } => {
                 let to: Position = to.parse()?;
                 let reset = self.client().await?.plan_reset(&group, &topic, partition, to).await?;
                 let rows = reset.after.iter().map(|(name, after)| {
@@ -162,31 +162,31 @@ impl Observer {
 
     /// Creates a client for one query, so that queries do not block each other.
     pub(crate) async fn client(&self) -> Result<Client> {
-        let layout = self.known().layout.clone();
+        let layout = self.lock_model().layout.clone();
         let known = layout.brokers.values().map(|it| it.address.clone());
         let mut addresses: Vec<String> = known.collect();
         addresses.push(self.bootstrap.to_string());
-        Client::connect(&self.bootstrap.at(addresses.join(","))).await
+        Client::connect(&self.bootstrap.with_servers(addresses.join(","))).await
     }
 
     async fn topic(&self, name: &str) -> Result<TopicView> {
-        let layout = self.known().layout.clone();
+        let layout = self.lock_model().layout.clone();
         let key: Arc<str> = name.into();
         let topic =
             layout.topics.get(&key).with_context(|| format!("topic '{name}' does not exist"))?;
-        let mut links = Links::new(&self.bootstrap.credentials, RESPONSE_TIMEOUT);
-        links.follow(&layout);
+        let mut links = BrokerConnections::new(&self.bootstrap.credentials, RESPONSE_TIMEOUT);
+        links.update_brokers(&layout);
         let partitions = topic.partitions.iter();
         let led = partitions.filter_map(|it| Some((it.leader?, (key.clone(), it.index))));
         let led: Vec<(i32, TopicPartition)> = led.collect();
-        let first = ends(&mut links, led.iter().cloned(), EARLIEST).await;
-        let end = ends(&mut links, led.into_iter(), client::LATEST).await;
-        let behind = match topic.partitions.iter().any(|it| it.is_short()) {
-            true => behind(&mut links, &layout, &key).await,
+        let first = query_offsets(&mut links, led.iter().cloned(), EARLIEST).await;
+        let end = query_offsets(&mut links, led.into_iter(), client::LATEST).await;
+        let behind = match topic.partitions.iter().any(|it| it.is_under_replicated()) {
+            true => replica_lags(&mut links, &layout, &key).await,
             false => BTreeMap::new(),
         };
-        let known = self.known();
-        let offset = |ends: &Ends, partition| {
+        let known = self.lock_model();
+        let offset = |ends: &EndOffsets, partition| {
             let mut of_topic = ends.get(&key)?.iter();
             of_topic.find(|(index, _)| *index == partition).map(|(_, offset)| *offset)
         };
@@ -197,7 +197,7 @@ impl Observer {
         };
         let rows = topic.partitions.iter().map(|it| PartitionRow {
             index: it.index,
-            letters: known.letters_of(&key, it, &brokers, now_ms()),
+            letters: known.replica_letters(&key, it, &brokers, now_ms()),
             leader: it.leader,
             isr: it.isr.clone(),
             behind: behind.get(&it.index).cloned().unwrap_or_default(),
@@ -225,8 +225,8 @@ impl Observer {
 }
 
 /// The offset lag of out-of-sync replicas, as their brokers report it.
-async fn behind(
-    links: &mut Links,
+async fn replica_lags(
+    links: &mut BrokerConnections,
     layout: &Layout,
     topic: &Arc<str>,
 ) -> BTreeMap<i32, Vec<(i32, i64)>> {

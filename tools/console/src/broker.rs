@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
-use crate::watch::{BrokerState, Watch};
+use crate::watch::{BrokerState, ClusterModel};
 
 const TOPICS_MAX: usize = 50;
 
@@ -13,7 +13,7 @@ const TOPICS_MAX: usize = 50;
 #[derive(Debug, Serialize)]
 pub(crate) struct BrokerDetails {
     /// The broker's replicas by topic: topics with out-of-sync replicas first, then the largest.
-    topics: Vec<Replicas>,
+    topics: Vec<TopicReplicas>,
     topics_all: usize,
     /// The capacity of the broker's fullest disk.
     disk_bytes: Option<u64>,
@@ -22,7 +22,7 @@ pub(crate) struct BrokerDetails {
 
 /// The replicas of one topic on one broker.
 #[derive(Debug, Default, Serialize)]
-struct Replicas {
+struct TopicReplicas {
     topic: Arc<str>,
     leads: usize,
     follows: usize,
@@ -30,14 +30,14 @@ struct Replicas {
     size_bytes: Option<u64>,
 }
 
-impl Watch {
+impl ClusterModel {
     pub(crate) fn broker_details(&self, id: i32) -> BrokerDetails {
-        let state = self.state(id);
+        let state = self.broker_state(id);
         let disks = self.stored.get(&id).filter(|_| state == BrokerState::Running);
         let disks = disks.map(|it| &it.disks);
         let mut topics = Vec::new();
         for (name, topic) in &self.layout.topics {
-            let mut row = Replicas { topic: name.clone(), ..Default::default() };
+            let mut row = TopicReplicas { topic: name.clone(), ..Default::default() };
             for it in topic.partitions.iter().filter(|it| it.replicas.contains(&id)) {
                 if state == BrokerState::Down || !it.isr.contains(&id) {
                     row.lacks += 1;

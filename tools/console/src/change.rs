@@ -18,7 +18,7 @@ use records::{BatchBuilder, Record};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::observe::Observer;
+use crate::observe::ClusterMonitor;
 
 /// A change that the web page can request.
 #[derive(Clone, Debug, Deserialize)]
@@ -85,14 +85,14 @@ pub(crate) enum Change {
     AbortSwitch,
     /// Injects a fault into a server of a local cluster, or heals it.
     Fault {
-        fault: Fault,
+        fault: FaultAction,
         server: ServerId,
     },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Fault {
+pub(crate) enum FaultAction {
     Kill,
     Stop,
     Pause,
@@ -104,15 +104,15 @@ pub(crate) enum Fault {
     Heal,
 }
 
-impl Observer {
+impl ClusterMonitor {
     /// Applies a change and returns its result.
     pub(crate) async fn change(&self, change: Change) -> Result<Value> {
         let done = match change {
             Change::Fault { fault, server } => {
                 let cluster =
                     self.local.as_ref().context("this action requires a local cluster")?;
-                break_or_mend(cluster, fault, server).await?;
-                format!("{server}: {}", fault.done())
+                apply_fault_action(cluster, fault, server).await?;
+                format!("{server}: {}", fault.past_tense())
             }
             Change::SwitchMode { to } => self.switch_mode(to).await?,
             Change::AbortSwitch => self.abort_switch().await?,
@@ -129,14 +129,14 @@ impl Observer {
                 };
                 return produce(&mut self.client().await?, &topic, partition, &record).await;
             }
-            other => administer(&mut self.client().await?, other).await?,
+            other => apply_admin_change(&mut self.client().await?, other).await?,
         };
         Ok(json!({ "done": done }))
     }
 }
 
 /// Applies the changes that need only Kafka's admin APIs, and so work on any cluster.
-async fn administer(client: &mut Client, change: Change) -> Result<String> {
+async fn apply_admin_change(client: &mut Client, change: Change) -> Result<String> {
     let quiet = |_| {};
     Ok(match change {
         Change::CreateTopic { name, partitions, replication_factor, configs } => {
@@ -212,18 +212,22 @@ async fn administer(client: &mut Client, change: Change) -> Result<String> {
     })
 }
 
-async fn break_or_mend(cluster: &LocalCluster, fault: Fault, server: ServerId) -> Result<()> {
+async fn apply_fault_action(
+    cluster: &LocalCluster,
+    fault: FaultAction,
+    server: ServerId,
+) -> Result<()> {
     match fault {
-        Fault::Kill => cluster.kill(server).await,
-        Fault::Stop => cluster.stop(server).await.map(drop),
-        Fault::Pause => cluster.pause(server).await,
-        Fault::Resume => cluster.resume(server).await,
-        Fault::Cut => cluster.cut_off(server),
-        Fault::Heal => {
+        FaultAction::Kill => cluster.kill(server).await,
+        FaultAction::Stop => cluster.stop(server).await.map(drop),
+        FaultAction::Pause => cluster.pause(server).await,
+        FaultAction::Resume => cluster.resume(server).await,
+        FaultAction::Cut => cluster.isolate(server),
+        FaultAction::Heal => {
             cluster.network().into_iter().for_each(Network::heal);
             Ok(())
         }
-        Fault::Start => {
+        FaultAction::Start => {
             cluster.start(server).await?;
             // Wait for readiness only if the started server is a broker. A controller may never
             // become ready, because that needs a majority of the controllers.
@@ -235,8 +239,8 @@ async fn break_or_mend(cluster: &LocalCluster, fault: Fault, server: ServerId) -
     }
 }
 
-impl Fault {
-    fn done(self) -> &'static str {
+impl FaultAction {
+    fn past_tense(self) -> &'static str {
         match self {
             Self::Kill => "killed",
             Self::Stop => "stopped",

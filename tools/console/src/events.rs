@@ -57,7 +57,7 @@ impl EventList {
     pub(crate) fn add(&mut self, mut source: Source, event: Event) {
         match source {
             Source::Polled(change) => {
-                if let Some(index) = self.nearest(Source::Recorded(change), event.at_ms) {
+                if let Some(index) = self.find_duplicate(Source::Recorded(change), event.at_ms) {
                     if change != Change::Leaders {
                         self.0[index].0 = Source::Only;
                     }
@@ -65,7 +65,7 @@ impl EventList {
                 }
             }
             Source::Recorded(change) => {
-                while let Some(index) = self.nearest(Source::Polled(change), event.at_ms) {
+                while let Some(index) = self.find_duplicate(Source::Polled(change), event.at_ms) {
                     self.0.remove(index);
                     if change != Change::Leaders {
                         source = Source::Only;
@@ -80,7 +80,7 @@ impl EventList {
         self.0.truncate(EVENTS_MAX);
     }
 
-    fn nearest(&self, source: Source, at_ms: u64) -> Option<usize> {
+    fn find_duplicate(&self, source: Source, at_ms: u64) -> Option<usize> {
         let matching = self.0.iter().enumerate().filter(|(_, it)| it.0 == source);
         let (distance, index) =
             matching.map(|(index, it)| (it.1.at_ms.abs_diff(at_ms), index)).min()?;

@@ -17,15 +17,15 @@ const BUSY_RATE: u64 = 10;
 
 /// The produce rate of one topic.
 #[derive(Debug, Default)]
-pub(crate) struct Flow {
+pub(crate) struct ProduceRate {
     /// The end offset of each partition. `None` if it was never read.
-    ends: Vec<Option<End>>,
+    ends: Vec<Option<EndOffset>>,
     /// Records per second for each sample, the newest last.
     pub rates: VecDeque<f32>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct End {
+struct EndOffset {
     offset: i64,
     at_ms: u64,
     /// Whether the partition grew at `BUSY_RATE` or more since the previous sample.
@@ -35,7 +35,7 @@ struct End {
     busy_ms: Option<u64>,
 }
 
-impl Flow {
+impl ProduceRate {
     /// Stores new end offsets, and returns the number of records appended since the previous ones.
     pub(crate) fn advance(&mut self, now_ms: u64, ends: &[(i32, i64)]) -> u64 {
         let mut came = 0;
@@ -50,14 +50,14 @@ impl Flow {
             let is_fast = grown > 0 && grown.saturating_mul(1000) >= BUSY_RATE * elapsed_ms;
             let busy_ms =
                 before.and_then(|it| if is_fast && it.is_fast { Some(now_ms) } else { it.busy_ms });
-            self.ends[index] = Some(End { offset: *offset, at_ms: now_ms, is_fast, busy_ms });
+            self.ends[index] = Some(EndOffset { offset: *offset, at_ms: now_ms, is_fast, busy_ms });
             came += grown;
         }
         came
     }
 
     /// Appends a produce rate sample, and drops the oldest if there are more than `STEPS_MAX`.
-    pub(crate) fn step(&mut self, rate: f32) {
+    pub(crate) fn push_rate(&mut self, rate: f32) {
         self.rates.push_back(rate);
         if self.rates.len() > STEPS_MAX {
             self.rates.pop_front();
@@ -69,79 +69,91 @@ impl Flow {
         self.rates.back().copied().unwrap_or(0.0)
     }
 
-    pub(crate) fn end(&self, partition: i32) -> Option<i64> {
-        Some(self.at(partition)?.offset)
+    pub(crate) fn end_offset(&self, partition: i32) -> Option<i64> {
+        Some(self.partition_end(partition)?.offset)
     }
 
     /// Whether a partition received a steady stream of records at or after this time.
     pub(crate) fn was_busy_since(&self, partition: i32, since_ms: u64) -> bool {
-        self.at(partition).and_then(|it| it.busy_ms).is_some_and(|it| it >= since_ms)
+        self.partition_end(partition).and_then(|it| it.busy_ms).is_some_and(|it| it >= since_ms)
     }
 
-    fn at(&self, partition: i32) -> Option<End> {
+    fn partition_end(&self, partition: i32) -> Option<EndOffset> {
         self.ends.get(usize::try_from(partition).ok()?).copied().flatten()
     }
 }
 
 /// A group's committed offsets and lag in one topic, over time.
 #[derive(Debug, Default)]
-pub(crate) struct Progress {
+pub(crate) struct GroupProgress {
     committed: BTreeMap<i32, i64>,
     /// Records consumed since monitoring began.
     passed: u64,
-    moments: VecDeque<Moment>,
+    samples: VecDeque<ProgressSample>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Moment {
+struct ProgressSample {
     at_ms: u64,
     passed: u64,
     lag: i64,
 }
 
-impl Progress {
+impl GroupProgress {
     /// Stores the group's latest committed offsets.
-    pub(crate) fn commit(&mut self, now_ms: u64, committed: BTreeMap<i32, i64>, flow: &Flow) {
+    pub(crate) fn record_commits(
+        &mut self,
+        now_ms: u64,
+        committed: BTreeMap<i32, i64>,
+        flow: &ProduceRate,
+    ) {
         for (partition, offset) in &committed {
             let before = self.committed.get(partition).copied().unwrap_or(*offset);
             self.passed += u64::try_from(offset - before).unwrap_or(0);
         }
-        let behind = |(partition, offset): (&i32, &i64)| Some(flow.end(*partition)? - offset);
+        let behind =
+            |(partition, offset): (&i32, &i64)| Some(flow.end_offset(*partition)? - offset);
         // Clamp each partition's lag at zero. It can appear negative because end offsets and
         // committed offsets are sampled at different times.
         let lag = committed.iter().filter_map(behind).map(|it| it.max(0)).sum();
         self.committed = committed;
-        self.moments.push_back(Moment { at_ms: now_ms, passed: self.passed, lag });
-        while self.moments.front().is_some_and(|it| it.at_ms + HISTORY_MS < now_ms) {
-            self.moments.pop_front();
+        self.samples.push_back(ProgressSample { at_ms: now_ms, passed: self.passed, lag });
+        while self.samples.front().is_some_and(|it| it.at_ms + HISTORY_MS < now_ms) {
+            self.samples.pop_front();
         }
     }
 
     /// The latest lag, summed over the partitions.
     pub(crate) fn lag(&self) -> i64 {
-        self.moments.back().map_or(0, |it| it.lag)
+        self.samples.back().map_or(0, |it| it.lag)
     }
 
     /// The lag over time, the newest last.
-    pub(crate) fn lags(&self) -> impl Iterator<Item = i64> {
-        self.moments.iter().map(|it| it.lag)
+    pub(crate) fn lag_history(&self) -> impl Iterator<Item = i64> {
+        self.samples.iter().map(|it| it.lag)
     }
 
     /// The consume rate, in records per second.
     pub(crate) fn rate(&self) -> f32 {
-        self.over(READ_WINDOW_MS, |then, now| (now.passed - then.passed) as f32).unwrap_or(0.0)
+        self.rate_over_window(READ_WINDOW_MS, |then, now| (now.passed - then.passed) as f32)
+            .unwrap_or(0.0)
     }
 
     /// The lag growth in records per second. `None` until there are enough samples.
-    pub(crate) fn growth(&self) -> Option<f32> {
-        let watched = self.moments.back()?.at_ms - self.moments.front()?.at_ms;
-        let growth = self.over(TREND_WINDOW_MS, |then, now| (now.lag - then.lag) as f32);
+    pub(crate) fn lag_growth(&self) -> Option<f32> {
+        let watched = self.samples.back()?.at_ms - self.samples.front()?.at_ms;
+        let growth =
+            self.rate_over_window(TREND_WINDOW_MS, |then, now| (now.lag - then.lag) as f32);
         growth.filter(|_| watched >= TREND_WINDOW_MS / 2)
     }
 
-    fn over(&self, window_ms: u64, change: impl Fn(&Moment, &Moment) -> f32) -> Option<f32> {
-        let now = self.moments.back()?;
-        let mut earlier = self.moments.iter().filter(|it| it.at_ms < now.at_ms);
+    fn rate_over_window(
+        &self,
+        window_ms: u64,
+        change: impl Fn(&ProgressSample, &ProgressSample) -> f32,
+    ) -> Option<f32> {
+        let now = self.samples.back()?;
+        let mut earlier = self.samples.iter().filter(|it| it.at_ms < now.at_ms);
         // If no earlier sample lies within the averaging window, use the latest one before the
         // window. This happens in large clusters, which are polled infrequently.
         let last = earlier.clone().next_back();
@@ -156,8 +168,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_was_seen_to_come_is_counted() {
-        let mut flow = Flow::default();
+    fn only_records_appended_between_samples_are_counted() {
+        let mut flow = ProduceRate::default();
         assert_eq!(flow.advance(1000, &[(0, 500), (2, 70)]), 0, "these were there before");
         assert_eq!(flow.advance(2000, &[(0, 510), (2, 70)]), 10);
         assert_eq!(flow.advance(3000, &[(0, 0), (1, 4)]), 0, "the topic was made again");
@@ -165,7 +177,7 @@ mod tests {
 
     #[test]
     fn only_a_steady_stream_makes_a_partition_busy() {
-        let mut flow = Flow::default();
+        let mut flow = ProduceRate::default();
         // The four partitions get steady traffic, slow traffic, one burst, and no traffic.
         flow.advance(1000, &[(0, 0), (1, 0), (2, 0), (3, 7)]);
         flow.advance(2000, &[(0, 50), (1, 1), (2, 0), (3, 7)]);
@@ -176,18 +188,18 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_commits_now_and_then_reads_evenly() {
-        let (mut flow, mut progress) = (Flow::default(), Progress::default());
+    fn infrequent_commits_give_a_steady_consume_rate() {
+        let (mut flow, mut progress) = (ProduceRate::default(), GroupProgress::default());
         for second in 0..30_u64 {
             flow.advance(second * 1000, &[(0, second as i64 * 100)]);
             // The group commits every five seconds.
             let committed = BTreeMap::from([(0, second as i64 / 5 * 500)]);
-            progress.commit(second * 1000, committed, &flow);
+            progress.record_commits(second * 1000, committed, &flow);
         }
         assert_eq!((progress.rate(), progress.lag()), (100.0, 400));
-        assert!(progress.growth().unwrap().abs() < 25.0);
+        assert!(progress.lag_growth().unwrap().abs() < 25.0);
         // The consume rate must stay correct when two samples are further apart than its window.
-        progress.commit(60_000, BTreeMap::from([(0, 5_600)]), &flow);
+        progress.record_commits(60_000, BTreeMap::from([(0, 5_600)]), &flow);
         assert_eq!(progress.rate(), 100.0);
     }
 }

@@ -5,17 +5,17 @@
 
 use std::sync::Arc;
 
-use client::words::{count, sentence};
-use cluster::{BrokerState, Health, Reason, Status, Subject};
+use client::words::{capitalize, count};
+use cluster::{BrokerState, Finding, Health, Status, Subject};
 use serde::Serialize;
 
 use crate::layout::Topic;
-use crate::watch::Watch;
+use crate::watch::ClusterModel;
 
 /// The status icon shown next to a health headline, so that colour is never the only indicator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Sign {
+pub enum StatusIcon {
     /// Some client requests fail or block.
     No,
     /// The cluster is degraded: it serves clients, but with reduced redundancy.
@@ -30,40 +30,40 @@ pub enum Sign {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Headline {
     /// The finding's severity, shown as an icon.
-    pub sign: Sign,
+    pub sign: StatusIcon,
     /// A short summary of the health finding.
     pub verdict: String,
     /// The details or consequences of the health finding.
     pub sentence: String,
 }
 
-fn headline(sign: Sign, verdict: String, sentence: impl Into<String>) -> Headline {
+fn headline(sign: StatusIcon, verdict: String, sentence: impl Into<String>) -> Headline {
     Headline { sign, verdict, sentence: sentence.into() }
 }
 
 /// Builds the health headlines, at least one. The first has the cluster's overall severity.
-pub(crate) fn headlines(watch: &Watch) -> Vec<Headline> {
+pub(crate) fn headlines(watch: &ClusterModel) -> Vec<Headline> {
     let Some(status) = &watch.status else {
         return vec![match &watch.status_error {
             Some(error) => {
-                headline(Sign::No, "Cannot check the cluster".into(), full_sentence(error))
+                headline(StatusIcon::No, "Cannot check the cluster".into(), full_sentence(error))
             }
             None => headline(
-                Sign::Open,
+                StatusIcon::Open,
                 "Connecting".into(),
                 "Waiting for the first response from the cluster.",
             ),
         }];
     };
-    let healthy = (status.health == Health::Healthy).then(|| healthy(status));
-    let reasons = status.reasons.iter().map(|it| of_reason(watch, status.health, it));
+    let healthy = (status.health == Health::Healthy).then(|| healthy_headline(status));
+    let reasons = status.reasons.iter().map(|it| finding_headline(watch, status.health, it));
     let unchecked = status.unchecked.iter();
-    let unchecked =
-        unchecked.map(|it| headline(Sign::Open, sentence(&it.summary), full_sentence(&it.detail)));
+    let unchecked = unchecked
+        .map(|it| headline(StatusIcon::Open, capitalize(&it.summary), full_sentence(&it.detail)));
     healthy.into_iter().chain(reasons).chain(unchecked).collect()
 }
 
-fn healthy(status: &Status) -> Headline {
+fn healthy_headline(status: &Status) -> Headline {
     let serving = status.brokers.iter().filter(|it| it.state == BrokerState::Running).count();
     let brokers = count(serving, "broker");
     let sentence = match status.partitions.unwrap_or(0) {
@@ -74,14 +74,14 @@ fn healthy(status: &Status) -> Headline {
         ),
     };
     let verdict = if status.unchecked.is_empty() { "Healthy" } else { "Healthy as far as checked" };
-    headline(Sign::Yes, verdict.into(), sentence)
+    headline(StatusIcon::Yes, verdict.into(), sentence)
 }
 
-fn of_reason(watch: &Watch, health: Health, reason: &Reason) -> Headline {
+fn finding_headline(watch: &ClusterModel, health: Health, reason: &Finding) -> Headline {
     let sign = match reason.severity {
-        Health::Failing => Sign::No,
-        Health::Degraded => Sign::Warn,
-        Health::Healthy => Sign::Open,
+        Health::Failing => StatusIcon::No,
+        Health::Degraded => StatusIcon::Warn,
+        Health::Healthy => StatusIcon::Open,
     };
     let detail = reason.detail.as_deref().map(|detail| match reason.subject {
         // Do not capitalize a list of partitions, because topic names are case-sensitive.
@@ -90,7 +90,7 @@ fn of_reason(watch: &Watch, health: Health, reason: &Reason) -> Headline {
     });
     let parts: Vec<String> =
         detail.into_iter().chain(reason.advice.as_deref().map(full_sentence)).collect();
-    let what = failover(watch, reason).unwrap_or_else(|| match reason.severity {
+    let what = describe_failover(watch, reason).unwrap_or_else(|| match reason.severity {
         _ if !parts.is_empty() => parts.join(" "),
         Health::Failing => "Requests of clients fail or wait.".into(),
         Health::Degraded | Health::Healthy if health == Health::Failing => {
@@ -99,26 +99,26 @@ fn of_reason(watch: &Watch, health: Health, reason: &Reason) -> Headline {
         Health::Degraded => "Another failure could interrupt clients.".into(),
         Health::Healthy => "Clients are not affected yet.".into(),
     });
-    headline(sign, sentence(&reason.summary), what)
+    headline(sign, capitalize(&reason.summary), what)
 }
 
 /// Describes the latest failover among the brokers in `reason` that are still down, if the console
 /// observed one.
-fn failover(watch: &Watch, reason: &Reason) -> Option<String> {
+fn describe_failover(watch: &ClusterModel, reason: &Finding) -> Option<String> {
     let outages = reason.servers.iter().filter_map(|id| watch.outages.get(id));
     let outages = outages.filter(|it| reason.subject == Subject::Brokers && it.back_ms.is_none());
     let last = outages.max_by_key(|it| it.at_ms)?;
     Some(match reason.servers.len() {
-        1 => last.sentence(),
-        _ => format!("Broker {} failed most recently. {}", last.broker, last.sentence()),
+        1 => last.summary(),
+        _ => format!("Broker {} failed most recently. {}", last.broker, last.summary()),
     })
 }
 
 fn full_sentence(text: &str) -> String {
-    format!("{}.", sentence(text))
+    format!("{}.", capitalize(text))
 }
 
-impl Watch {
+impl ClusterModel {
     /// What is wrong with one topic, in one sentence.
     pub(crate) fn topic_headline(&self, name: &Arc<str>, topic: &Topic) -> Headline {
         let all = topic.partitions.len();
@@ -127,7 +127,7 @@ impl Watch {
             format!("{number} of {} {word}", count(all, "partition"))
         };
         let offline = topic.partitions.iter().filter(|it| it.leader.is_none()).count();
-        let short = topic.partitions.iter().filter(|it| it.is_short()).count();
+        let short = topic.partitions.iter().filter(|it| it.is_under_replicated()).count();
         let mut found = Vec::new();
         if offline > 0 {
             found.push(format!("{} no leader.", of(offline, "has", "have")));
@@ -145,9 +145,9 @@ impl Watch {
             many => format!("Topic {name}: {many} issues"),
         };
         let sign = match (offline, found.is_empty()) {
-            (0, true) => Sign::Yes,
-            (0, false) => Sign::Warn,
-            _ => Sign::No,
+            (0, true) => StatusIcon::Yes,
+            (0, false) => StatusIcon::Warn,
+            _ => StatusIcon::No,
         };
         if found.is_empty() {
             // Do not claim that no group is falling behind if a group without members has lag,

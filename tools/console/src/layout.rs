@@ -90,8 +90,7 @@ impl Partition {
         }
     }
 
-    /// Whether the partition is under-replicated.
-    pub(crate) fn is_short(&self) -> bool {
+    pub(crate) fn is_under_replicated(&self) -> bool {
         self.isr.len() < self.replicas.len()
     }
 }

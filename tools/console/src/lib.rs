@@ -39,7 +39,7 @@ mod top;
 mod view;
 mod watch;
 
-pub use observe::Observer;
-pub use serve::{Address, serve};
+pub use observe::ClusterMonitor;
+pub use serve::{ConsoleListener, serve};
 pub use top::Screen;
 pub use view::View;

@@ -15,16 +15,15 @@ use crate::layout::Layout;
 /// How long to wait for one broker before sending a hedged request to the next.
 const HEDGE: Duration = Duration::from_millis(300);
 
-/// A connection to one broker.
 #[derive(Debug)]
-pub(crate) struct Link {
+pub(crate) struct BrokerConnection {
     address: String,
     credentials: Credentials,
     timeout: Duration,
     connection: Option<Connection>,
 }
 
-impl Link {
+impl BrokerConnection {
     pub(crate) fn new(
         address: impl Into<String>,
         credentials: &Credentials,
@@ -64,23 +63,23 @@ impl Link {
 
 /// One connection per live broker.
 #[derive(Debug)]
-pub(crate) struct Links {
+pub(crate) struct BrokerConnections {
     credentials: Credentials,
     timeout: Duration,
-    pub brokers: BTreeMap<i32, Link>,
+    pub brokers: BTreeMap<i32, BrokerConnection>,
 }
 
-impl Links {
+impl BrokerConnections {
     pub(crate) fn new(credentials: &Credentials, timeout: Duration) -> Self {
         Self { credentials: credentials.clone(), timeout, brokers: BTreeMap::new() }
     }
 
     /// Updates the broker connections when brokers join, leave or change address.
-    pub(crate) fn follow(&mut self, layout: &Layout) {
+    pub(crate) fn update_brokers(&mut self, layout: &Layout) {
         self.brokers
             .retain(|id, link| layout.brokers.get(id).is_some_and(|it| it.address == link.address));
         for (id, broker) in &layout.brokers {
-            let link = || Link::new(&broker.address, &self.credentials, self.timeout);
+            let link = || BrokerConnection::new(&broker.address, &self.credentials, self.timeout);
             self.brokers.entry(*id).or_insert_with(link);
         }
     }
@@ -88,30 +87,31 @@ impl Links {
 
 /// Broker connections for requests that any broker can serve.
 #[derive(Debug)]
-pub(crate) struct AnyLink {
+pub(crate) struct AnyBrokerConnection {
     bootstrap: Vec<String>,
     credentials: Credentials,
     timeout: Duration,
-    links: Vec<Link>,
+    links: Vec<BrokerConnection>,
 }
 
-impl AnyLink {
+impl AnyBrokerConnection {
     /// Creates a lazy connection to each bootstrap server.
     pub(crate) fn new(bootstrap: &Bootstrap, timeout: Duration) -> Self {
         let credentials = bootstrap.credentials.clone();
         let addresses = bootstrap.split(',').map(str::trim).filter(|it| !it.is_empty());
         let bootstrap: Vec<String> = addresses.map(str::to_owned).collect();
-        let links = bootstrap.iter().map(|it| Link::new(it, &credentials, timeout)).collect();
+        let links =
+            bootstrap.iter().map(|it| BrokerConnection::new(it, &credentials, timeout)).collect();
         Self { bootstrap, credentials, timeout, links }
     }
 
     /// Adds the current broker addresses, because all bootstrap addresses may have become obsolete.
-    pub(crate) fn follow(&mut self, layout: &Layout) {
+    pub(crate) fn add_brokers(&mut self, layout: &Layout) {
         let serving = || layout.brokers.values().map(|it| &it.address).chain(&self.bootstrap);
         self.links.retain(|link| serving().any(|it| *it == link.address));
         for address in serving() {
             if self.links.iter().all(|link| link.address != *address) {
-                self.links.push(Link::new(address, &self.credentials, self.timeout));
+                self.links.push(BrokerConnection::new(address, &self.credentials, self.timeout));
             }
         }
     }

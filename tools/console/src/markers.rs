@@ -5,25 +5,25 @@ use std::collections::BTreeMap;
 
 use client::lag::{self, Backlog};
 
-use crate::links::Links;
-use crate::watch::{Committed, Watch};
+use crate::links::BrokerConnections;
+use crate::watch::{ClusterModel, GroupCommits};
 
 /// Caches how many transaction markers lie between a group's committed offset and the end offset,
 /// for partitions with a small lag. `None` means not counted yet.
 #[derive(Default)]
-pub(crate) struct Markers(BTreeMap<Backlog, Option<i64>>);
+pub(crate) struct MarkerCounts(BTreeMap<Backlog, Option<i64>>);
 
-impl Markers {
+impl MarkerCounts {
     /// Advances the committed offsets in `groups` by the cached number of transaction markers, so
     /// that markers do not show as lag.
     ///
     /// Returns the unconsumed offset ranges whose markers have yet to be fetched and counted, by
     /// leader. Ranges that changed since the last poll are omitted, so that active groups cause no
     /// fetches.
-    pub(crate) fn skip(
+    pub(crate) fn skip_markers(
         &mut self,
-        groups: &mut BTreeMap<String, Committed>,
-        watch: &Watch,
+        groups: &mut BTreeMap<String, GroupCommits>,
+        watch: &ClusterModel,
     ) -> BTreeMap<i32, Vec<Backlog>> {
         let previous = std::mem::take(&mut self.0);
         let mut unknown: BTreeMap<i32, Vec<Backlog>> = BTreeMap::new();
@@ -33,7 +33,8 @@ impl Markers {
                 continue;
             };
             for it in &topic.partitions {
-                let (Some(offset), Some(end)) = (offsets.get_mut(&it.index), flow.end(it.index))
+                let (Some(offset), Some(end)) =
+                    (offsets.get_mut(&it.index), flow.end_offset(it.index))
                 else {
                     continue;
                 };
@@ -58,16 +59,22 @@ impl Markers {
         unknown
     }
 
-    pub(crate) async fn count(&mut self, links: &mut Links, unknown: BTreeMap<i32, Vec<Backlog>>) {
+    pub(crate) async fn count(
+        &mut self,
+        links: &mut BrokerConnections,
+        unknown: BTreeMap<i32, Vec<Backlog>>,
+    ) {
         for (leader, mut backlogs) in unknown {
             // Keep one offset range per partition, because a Fetch request may list a partition
             // only once. Later polls fetch the other ranges.
             backlogs.sort_unstable();
             backlogs.dedup_by(|a, b| (&a.topic, a.partition) == (&b.topic, b.partition));
             if let Some(link) = links.brokers.get_mut(&leader)
-                && let Ok(response) = link.call(&lag::request(&backlogs)).await
+                && let Ok(response) = link.call(&lag::fetch_request(&backlogs)).await
             {
-                self.0.extend(backlogs.iter().map(|it| (it.clone(), Some(it.markers(&response)))));
+                self.0.extend(
+                    backlogs.iter().map(|it| (it.clone(), Some(it.count_markers(&response)))),
+                );
             }
         }
     }

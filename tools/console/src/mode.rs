@@ -10,26 +10,27 @@ use cluster::{LocalCluster, Mode};
 use serde_json::Value;
 use tokio::process::Command;
 
-use crate::observe::{Observer, now_ms};
-use crate::watch::Switching;
+use crate::observe::{ClusterMonitor, now_ms};
+use crate::watch::ModeSwitch;
 
 const STATUS_INTERVAL: Duration = Duration::from_millis(250);
 
-impl Observer {
+impl ClusterMonitor {
     /// Switches the metadata mode, and waits until the cluster runs in the new one.
     pub(crate) async fn switch_mode(&self, to: Mode) -> Result<String> {
         let cluster = self.local.as_ref().context("this action requires a local cluster")?;
-        let begun = Switching { to, began_ms: now_ms(), status: None, result: None, problem: None };
-        self.note_switch(|switching| *switching = Some(begun));
+        let begun =
+            ModeSwitch { to, began_ms: now_ms(), status: None, result: None, problem: None };
+        self.update_switch_state(|switching| *switching = Some(begun));
         let to_word = to.to_string();
         let words = ["mode", "switch", "--to", &to_word];
-        let mut switch = std::pin::pin!(janus(cluster, &words));
+        let mut switch = std::pin::pin!(run_janus(cluster, &words));
         let outcome = loop {
             tokio::select! {
                 outcome = &mut switch => break outcome,
                 () = tokio::time::sleep(STATUS_INTERVAL) => {
-                    let status = janus(cluster, &["mode", "status"]).await.ok();
-                    self.note_switch(|it| {
+                    let status = run_janus(cluster, &["mode", "status"]).await.ok();
+                    self.update_switch_state(|it| {
                         if let Some(it) = it {
                             it.status = status;
                         }
@@ -37,7 +38,7 @@ impl Observer {
                 }
             }
         };
-        self.note_switch(|it| {
+        self.update_switch_state(|it| {
             if let Some(it) = it {
                 it.status = None;
                 match &outcome {
@@ -52,25 +53,25 @@ impl Observer {
     /// Aborts a mode switch that has not taken effect yet.
     pub(crate) async fn abort_switch(&self) -> Result<String> {
         let cluster = self.local.as_ref().context("this action requires a local cluster")?;
-        janus(cluster, &["mode", "abort"]).await?;
+        run_janus(cluster, &["mode", "abort"]).await?;
         Ok("aborted the mode switch".into())
     }
 
-    fn note_switch(&self, change: impl FnOnce(&mut Option<Switching>)) {
+    fn update_switch_state(&self, change: impl FnOnce(&mut Option<ModeSwitch>)) {
         change(&mut locks::lock(&self.switching));
     }
 }
 
 /// Runs this executable with the given arguments and parses its JSON output.
-async fn janus(cluster: &LocalCluster, words: &[&str]) -> Result<Value> {
+async fn run_janus(cluster: &LocalCluster, words: &[&str]) -> Result<Value> {
     let program = std::env::current_exe().context("cannot locate the janus executable")?;
     let mut command = Command::new(program);
-    command.arg("--data").arg(cluster.data()).args(words).args(["-o", "json"]);
+    command.arg("--data").arg(cluster.data_directory()).args(words).args(["-o", "json"]);
     let output = command.stdin(Stdio::null()).kill_on_drop(true).output().await;
     let output = output.context("cannot run `janus mode`")?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
-        bail!("{}", said.trim().trim_start_matches("error: "));
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        bail!("{}", stderr.trim().trim_start_matches("error: "));
     }
     serde_json::from_slice(&output.stdout).context("cannot parse the output of `janus mode`")
 }

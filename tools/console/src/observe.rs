@@ -1,4 +1,4 @@
-//! Polls a cluster and passes the responses to `Watch`, the console's model of the cluster state.
+//! Polls a cluster and passes the responses to `ClusterModel`, the console's model of the cluster state.
 //!
 //! To limit the load on the cluster, each poller backs off for a multiple of its last response
 //! time. A large cluster is thus polled less often. During a failover, polling speeds up for a few
@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use client::{Bootstrap, ClientError, Disks, Isolation, LATEST};
+use client::{Bootstrap, ClientError, DiskUsage, Isolation, LATEST};
 use cluster::{LocalCluster, Probe, ServerId};
 use futures::future::join_all;
 use kafka::ErrorCode;
@@ -24,10 +24,10 @@ use tokio::sync::{Notify, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
 use crate::layout::{Layout, TopicPartition};
-use crate::links::{AnyLink, Link, Links};
-use crate::markers::Markers;
+use crate::links::{AnyBrokerConnection, BrokerConnection, BrokerConnections};
+use crate::markers::MarkerCounts;
 use crate::view::View;
-use crate::watch::{Committed, Ends, Observation, Switching, Watch};
+use crate::watch::{ClusterModel, EndOffsets, GroupCommits, ModeSwitch, Observation};
 
 /// The request timeout. A paused broker never responds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -59,11 +59,11 @@ const HEALTH_BACKOFF_PER_PARTITION: Duration = Duration::from_micros(100);
 
 /// Polls one cluster and publishes snapshots of it for the console.
 #[derive(Debug)]
-pub struct Observer {
+pub struct ClusterMonitor {
     pub(crate) bootstrap: Bootstrap,
     /// The handle on the local cluster's files and processes. `None` for a remote cluster.
     pub(crate) local: Option<LocalCluster>,
-    watch: Mutex<Watch>,
+    watch: Mutex<ClusterModel>,
     /// Wakes the task that publishes cluster snapshots, so that it sends one immediately.
     view_outdated: Notify,
     /// Triggers a metadata refresh when a broker goes down.
@@ -72,11 +72,11 @@ pub struct Observer {
     /// Triggers a health check when brokers or partitions change.
     changed: Notify,
     shop: Mutex<Option<Arc<Value>>>,
-    pub(crate) switching: Mutex<Option<Switching>>,
+    pub(crate) switching: Mutex<Option<ModeSwitch>>,
     views: watch::Sender<Arc<View>>,
 }
 
-impl Observer {
+impl ClusterMonitor {
     /// Creates an observer for the Kafka cluster at `bootstrap`.
     pub fn new(bootstrap: Bootstrap, local: Option<LocalCluster>) -> Arc<Self> {
         let probe = local.clone().map_or_else(|| Probe::remote(&bootstrap, None), Probe::local);
@@ -90,7 +90,7 @@ impl Observer {
         local: Option<LocalCluster>,
         probe: Probe,
     ) -> Arc<Self> {
-        let known = Watch::default();
+        let known = ClusterModel::default();
         let (views, _) = watch::channel(Arc::new(known.view(now_ms())));
         Arc::new(Self {
             bootstrap,
@@ -107,22 +107,22 @@ impl Observer {
     }
 
     /// Subscribes to cluster snapshots, which are published after events and every second.
-    pub fn views(&self) -> watch::Receiver<Arc<View>> {
+    pub fn subscribe(&self) -> watch::Receiver<Arc<View>> {
         self.views.subscribe()
     }
 
-    /// Publishes a JSON snapshot of the `janus demo` shop (a `demo::Picture`) to the web page.
-    pub fn show_shop(&self, picture: Value) {
+    /// Publishes a JSON snapshot of the `janus demo` shop (a `demo::ShopSnapshot`) to the web page.
+    pub fn publish_demo_snapshot(&self, picture: Value) {
         *locks::lock(&self.shop) = Some(Arc::new(picture));
     }
 
     /// Polls the cluster until the future is dropped.
     pub async fn run(self: &Arc<Self>) {
         tokio::join!(
-            self.describe(),
+            self.poll_metadata(),
             self.read_events(),
             self.probe_brokers(),
-            self.measure(),
+            self.poll_end_offsets(),
             self.poll_log_dirs(),
             self.poll_groups(),
             self.check_health(),
@@ -131,7 +131,7 @@ impl Observer {
     }
 
     /// Locks the current cluster state.
-    pub(crate) fn known(&self) -> MutexGuard<'_, Watch> {
+    pub(crate) fn lock_model(&self) -> MutexGuard<'_, ClusterModel> {
         locks::lock(&self.watch)
     }
 
@@ -146,7 +146,7 @@ impl Observer {
                 | Observation::Gone(_)
                 | Observation::Reached(_)
         );
-        if self.known().apply(now_ms(), observation) {
+        if self.lock_model().apply(now_ms(), observation) {
             if is_about_brokers {
                 self.changed.notify_one();
             }
@@ -156,7 +156,7 @@ impl Observer {
 
     async fn publish(&self) {
         loop {
-            let mut view = self.known().view(now_ms());
+            let mut view = self.lock_model().view(now_ms());
             view.shop = locks::lock(&self.shop).clone();
             if let Some(network) = self.local.as_ref().and_then(LocalCluster::network) {
                 for broker in &mut view.brokers {
@@ -170,8 +170,8 @@ impl Observer {
     }
 
     /// Polls Metadata for brokers, topics and leaders.
-    async fn describe(&self) {
-        let mut links = AnyLink::new(&self.bootstrap, RESPONSE_TIMEOUT);
+    async fn poll_metadata(&self) {
+        let mut links = AnyBrokerConnection::new(&self.bootstrap, RESPONSE_TIMEOUT);
         let everything = MetadataRequest {
             topics: None,
             allow_auto_topic_creation: false,
@@ -182,14 +182,14 @@ impl Observer {
             match links.call(&everything).await {
                 Ok(response) => {
                     let layout = Layout::of(&response);
-                    links.follow(&layout);
+                    links.add_brokers(&layout);
                     links.avoid_stale_broker(&response);
                     self.apply(Observation::Layout(layout));
                 }
                 Err(error) => self.apply(Observation::Silence(error.to_string())),
             }
             let took = asked.elapsed();
-            let poll_backoff = match self.known().is_urgent(now_ms()) {
+            let poll_backoff = match self.lock_model().is_failing_over(now_ms()) {
                 true => (took * 2).clamp(FAILOVER_POLL_INTERVAL, SECOND),
                 false => poll_backoff(took, Duration::from_millis(200)),
             };
@@ -199,11 +199,11 @@ impl Observer {
 
     /// Polls the active controller for the cluster events that it has recorded.
     async fn read_events(&self) {
-        let mut links = AnyLink::new(&self.bootstrap, RESPONSE_TIMEOUT);
+        let mut links = AnyBrokerConnection::new(&self.bootstrap, RESPONSE_TIMEOUT);
         let mut pause = EVENTS_INTERVAL;
         loop {
-            links.follow(&self.known().layout);
-            let cursor = self.known().recorded.cursor();
+            links.add_brokers(&self.lock_model().layout);
+            let cursor = self.lock_model().recorded.cursor();
             let request = EventsRequest {
                 process: cursor.process.cast_signed(),
                 after: cursor.after.cast_signed(),
@@ -211,7 +211,7 @@ impl Observer {
             let response = links.call(&request).await.ok();
             let response =
                 response.filter(|it| it.error_code != ErrorCode::ClusterAuthorizationFailed.code());
-            let is_unsupported = response.is_none() && self.known().silence.is_none();
+            let is_unsupported = response.is_none() && self.lock_model().silence.is_none();
             pause =
                 if is_unsupported { EVENTS_BACKOFF_MAX.min(pause * 2) } else { EVENTS_INTERVAL };
             match response
@@ -231,7 +231,7 @@ impl Observer {
         let mut tasks = JoinSet::new();
         let mut felt: BTreeMap<i32, (String, AbortHandle)> = BTreeMap::new();
         loop {
-            let layout = self.known().layout.clone();
+            let layout = self.lock_model().layout.clone();
             for (id, broker) in &layout.brokers {
                 if felt.get(id).is_none_or(|(address, _)| *address != broker.address) {
                     let task = tasks.spawn(probe_broker(self.clone(), *id, broker.address.clone()));
@@ -241,7 +241,7 @@ impl Observer {
                 }
             }
             // Keep probing a broker that is down for as long as it has replicas assigned.
-            let known = self.known().brokers();
+            let known = self.lock_model().brokers();
             felt.retain(|id, (_, task)| {
                 known.contains(id) || {
                     task.abort();
@@ -254,31 +254,32 @@ impl Observer {
     }
 
     /// Polls the end offsets, from which produce rates are computed.
-    async fn measure(&self) {
-        let mut links = Links::new(&self.bootstrap.credentials, RESPONSE_TIMEOUT);
+    async fn poll_end_offsets(&self) {
+        let mut links = BrokerConnections::new(&self.bootstrap.credentials, RESPONSE_TIMEOUT);
         loop {
             let asked = Instant::now();
-            let layout = self.known().layout.clone();
-            links.follow(&layout);
+            let layout = self.lock_model().layout.clone();
+            links.update_brokers(&layout);
             if layout.cluster_id.is_some() || !layout.brokers.is_empty() {
                 let all = layout
                     .partitions()
                     .filter_map(|(topic, it)| Some((it.leader?, (topic.clone(), it.index))));
-                let ends = ends(&mut links, all, LATEST).await;
+                let ends = query_offsets(&mut links, all, LATEST).await;
                 self.apply(Observation::Ends(ends));
             }
             let next = asked + poll_backoff(asked.elapsed(), SECOND);
             while let Some(left) = next.checked_duration_since(Instant::now()) {
-                let urgent = self.known().urgent(now_ms());
+                let urgent = self.lock_model().stalled_partitions(now_ms());
                 if urgent.is_empty() {
                     tokio::time::sleep(left.min(FRAME)).await;
                     continue;
                 }
-                let layout = self.known().layout.clone();
-                links.follow(&layout);
+                let layout = self.lock_model().layout.clone();
+                links.update_brokers(&layout);
                 let leader =
                     |place: TopicPartition| Some((layout.partition(&place)?.leader?, place));
-                let ends = ends(&mut links, urgent.into_iter().filter_map(leader), LATEST).await;
+                let ends =
+                    query_offsets(&mut links, urgent.into_iter().filter_map(leader), LATEST).await;
                 self.apply(Observation::SomeEnds(ends));
                 tokio::time::sleep(FAILOVER_POLL_INTERVAL).await;
             }
@@ -287,13 +288,13 @@ impl Observer {
 
     /// Polls replica sizes with DescribeLogDirs.
     async fn poll_log_dirs(&self) {
-        let mut links = Links::new(&self.bootstrap.credentials, RESPONSE_TIMEOUT);
+        let mut links = BrokerConnections::new(&self.bootstrap.credentials, RESPONSE_TIMEOUT);
         loop {
             let asked = Instant::now();
-            links.follow(&self.known().layout.clone());
+            links.update_brokers(&self.lock_model().layout.clone());
             let all = links.brokers.iter_mut().map(|(id, link)| async move {
                 let mut connection = link.take().await.ok()?;
-                let disks = Disks::fetch(&mut connection).await.ok()?;
+                let disks = DiskUsage::fetch(&mut connection).await.ok()?;
                 link.give_back(connection);
                 Some((*id, disks))
             });
@@ -306,19 +307,19 @@ impl Observer {
 
     /// Polls consumer groups and their committed offsets.
     async fn poll_groups(&self) {
-        let mut markers = Markers::default();
-        let mut links = Links::new(&self.bootstrap.credentials, RESPONSE_TIMEOUT);
+        let mut markers = MarkerCounts::default();
+        let mut links = BrokerConnections::new(&self.bootstrap.credentials, RESPONSE_TIMEOUT);
         loop {
             let asked = Instant::now();
-            let layout = self.known().layout.clone();
-            links.follow(&layout);
-            let all = links.brokers.values_mut().map(|link| groups(link, &layout));
+            let layout = self.lock_model().layout.clone();
+            links.update_brokers(&layout);
+            let all = links.brokers.values_mut().map(|link| fetch_groups(link, &layout));
             let found: Vec<_> = join_all(all).await;
             // Keep the previous result if a coordinator did not respond, because its groups would
             // be missing.
             if !found.is_empty() && found.iter().all(Result::is_ok) {
                 let mut groups = found.into_iter().flatten().flatten().collect();
-                let unknown = markers.skip(&mut groups, &self.known());
+                let unknown = markers.skip_markers(&mut groups, &self.lock_model());
                 self.apply(Observation::Groups(groups));
                 markers.count(&mut links, unknown).await;
             }
@@ -352,7 +353,7 @@ fn poll_backoff(took: Duration, least: Duration) -> Duration {
     (took * BACKOFF_FACTOR).clamp(least, POLL_BACKOFF_MAX.max(least))
 }
 
-async fn probe_broker(observer: Arc<Observer>, id: i32, address: String) {
+async fn probe_broker(observer: Arc<ClusterMonitor>, id: i32, address: String) {
     let mut backoff = RECONNECT_BACKOFF_MIN;
     loop {
         let opened = Instant::now();
@@ -388,21 +389,21 @@ async fn probe_broker(observer: Arc<Observer>, id: i32, address: String) {
 
 /// Sends ListOffsets to all leaders concurrently. Omits the partitions of leaders that do not
 /// respond.
-pub(crate) async fn ends(
-    links: &mut Links,
+pub(crate) async fn query_offsets(
+    links: &mut BrokerConnections,
     partitions: impl Iterator<Item = (i32, TopicPartition)>,
     timestamp: i64,
-) -> Ends {
-    visible_ends(links, partitions, timestamp, Isolation::Uncommitted).await
+) -> EndOffsets {
+    query_visible_offsets(links, partitions, timestamp, Isolation::Uncommitted).await
 }
 
 /// Sends ListOffsets with the given timestamp and isolation level to the partitions' leaders.
-pub(crate) async fn visible_ends(
-    links: &mut Links,
+pub(crate) async fn query_visible_offsets(
+    links: &mut BrokerConnections,
     partitions: impl Iterator<Item = (i32, TopicPartition)>,
     timestamp: i64,
     isolation: Isolation,
-) -> Ends {
+) -> EndOffsets {
     let mut by_leader: BTreeMap<i32, BTreeMap<Arc<str>, Vec<ListOffsetsPartition>>> =
         BTreeMap::new();
     for (leader, (topic, partition_index)) in partitions {
@@ -424,7 +425,7 @@ pub(crate) async fn visible_ends(
             link.call(&request).await.ok()
         })
     });
-    let mut ends = Ends::new();
+    let mut ends = EndOffsets::new();
     for topic in join_all(questions).await.into_iter().flatten().flat_map(|it| it.topics) {
         let known = topic.partitions.iter().filter(|it| it.error_code == 0);
         let known = known.map(|it| (it.partition_index, it.offset));
@@ -434,16 +435,16 @@ pub(crate) async fn visible_ends(
 }
 
 /// The groups that a broker coordinates.
-async fn groups(
-    link: &mut Link,
+async fn fetch_groups(
+    link: &mut BrokerConnection,
     layout: &Layout,
-) -> Result<BTreeMap<String, Committed>, ClientError> {
+) -> Result<BTreeMap<String, GroupCommits>, ClientError> {
     let listed = link.call(&ListGroupsRequest::default()).await?;
     let listed = listed.groups.into_iter().take(GROUPS_MAX);
-    let mut groups: BTreeMap<String, Committed> = listed
+    let mut groups: BTreeMap<String, GroupCommits> = listed
         .map(|it| {
             let state = it.group_state.to_string();
-            (it.group_id.to_string(), Committed { state, ..Default::default() })
+            (it.group_id.to_string(), GroupCommits { state, ..Default::default() })
         })
         .collect();
     if groups.is_empty() {

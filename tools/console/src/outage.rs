@@ -10,7 +10,7 @@ use std::sync::Arc;
 use client::words::{count, duration};
 use serde::Serialize;
 
-use crate::flow::Flow;
+use crate::flow::ProduceRate;
 use crate::layout::{Layout, TopicPartition};
 
 /// After a broker fails, the console waits for writes to resume only on partitions that had steady
@@ -51,7 +51,7 @@ impl Outage {
         broker: i32,
         now_ms: u64,
         led: BTreeSet<TopicPartition>,
-        flows: &BTreeMap<Arc<str>, Flow>,
+        flows: &BTreeMap<Arc<str>, ProduceRate>,
     ) -> Self {
         let busy = led.iter().filter(|(topic, partition)| {
             let flow = flows.get(topic);
@@ -72,7 +72,7 @@ impl Outage {
 
     /// Updates the failover's progress from new metadata. `serves` is true if the failed broker is
     /// running and listed in the metadata again.
-    pub(crate) fn see_layout(&mut self, now_ms: u64, layout: &Layout, serves: bool) {
+    pub(crate) fn observe_layout(&mut self, now_ms: u64, layout: &Layout, serves: bool) {
         self.led.retain(|place| layout.partition(place).is_some());
         self.waiting.retain(|place, _| self.led.contains(place));
         let has_leader = |place: &TopicPartition| {
@@ -95,7 +95,12 @@ impl Outage {
     }
 
     /// Checks a topic's new end offsets to detect when writes resume after the failover.
-    pub(crate) fn see_ends(&mut self, now_ms: u64, topic: &Arc<str>, ends: &[(i32, i64)]) {
+    pub(crate) fn observe_end_offsets(
+        &mut self,
+        now_ms: u64,
+        topic: &Arc<str>,
+        ends: &[(i32, i64)],
+    ) {
         if self.new_leaders_ms.is_none() || self.waiting.is_empty() {
             return;
         }
@@ -117,19 +122,19 @@ impl Outage {
 
     /// The partitions on which writes have not resumed yet, whose end offsets are polled more
     /// often. Empty once `URGENT_MS` has passed since the failure.
-    pub(crate) fn urgent(&self, now_ms: u64) -> impl Iterator<Item = &TopicPartition> {
+    pub(crate) fn stalled_partitions(&self, now_ms: u64) -> impl Iterator<Item = &TopicPartition> {
         let is_young = now_ms.saturating_sub(self.at_ms) < URGENT_MS;
         self.waiting.keys().filter(move |_| is_young)
     }
 
     /// Whether a recent failover is still waiting for new leaders or for writes to resume.
-    pub(crate) fn is_urgent(&self, now_ms: u64) -> bool {
+    pub(crate) fn is_failing_over(&self, now_ms: u64) -> bool {
         let is_open = self.new_leaders_ms.is_none() || !self.waiting.is_empty();
         is_open && now_ms.saturating_sub(self.at_ms) < URGENT_MS
     }
 
     /// Describes the failover of the broker's partitions in one sentence.
-    pub(crate) fn sentence(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         let led = self.led.len();
         let its = if led == 1 {
             "Its partition has a".into()
@@ -197,9 +202,9 @@ mod tests {
     }
 
     #[test]
-    fn a_failover_is_told_in_the_order_in_which_it_was_seen() {
+    fn failover_steps_are_listed_in_the_order_observed() {
         let orders: Arc<str> = "orders".into();
-        let mut flow = Flow::default();
+        let mut flow = ProduceRate::default();
         // Only partition 1 has steady traffic. Partition 0 gets only an occasional record.
         flow.advance(0, &[(0, 4), (1, 0)]);
         flow.advance(500, &[(0, 4), (1, 5)]);
@@ -212,24 +217,24 @@ mod tests {
             steps.map(|it| (it.after_ms, it.text, it.waits)).collect::<Vec<_>>()
         };
         assert_eq!(texts(&outage)[1], (7_500, "Waiting for new leaders".into(), true));
-        assert_eq!(outage.sentence(), "Its 2 partitions are waiting for new leaders.");
+        assert_eq!(outage.summary(), "Its 2 partitions are waiting for new leaders.");
 
-        outage.see_layout(1600, &layout([Some(1), None], &[1]), false);
+        outage.observe_layout(1600, &layout([Some(1), None], &[1]), false);
         assert_eq!(outage.new_leaders_ms, None, "one has none yet");
-        outage.see_layout(1620, &layout([Some(1), Some(1)], &[1]), false);
-        assert_eq!(outage.sentence(), "Its 2 partitions have new leaders.");
-        assert_eq!(outage.urgent(1620).count(), 1);
-        outage.see_ends(1650, &orders, &[(0, 5), (1, 12)]);
+        outage.observe_layout(1620, &layout([Some(1), Some(1)], &[1]), false);
+        assert_eq!(outage.summary(), "Its 2 partitions have new leaders.");
+        assert_eq!(outage.stalled_partitions(1620).count(), 1);
+        outage.observe_end_offsets(1650, &orders, &[(0, 5), (1, 12)]);
         assert_eq!(outage.written_ms, None, "that may have been written before");
-        outage.see_ends(1700, &orders, &[(1, 13)]);
+        outage.observe_end_offsets(1700, &orders, &[(1, 13)]);
         assert_eq!(
-            outage.sentence(),
+            outage.summary(),
             "Its 2 partitions have new leaders. Writes resumed after 200 ms."
         );
-        assert!(!outage.is_urgent(1700));
+        assert!(!outage.is_failing_over(1700));
 
-        outage.see_layout(5000, &layout([Some(1), Some(1)], &[1]), true);
-        outage.see_layout(6500, &layout([Some(1), Some(1)], &[1, 2]), true);
+        outage.observe_layout(5000, &layout([Some(1), Some(1)], &[1]), true);
+        outage.observe_layout(6500, &layout([Some(1), Some(1)], &[1, 2]), true);
         let expected = [
             (0, "Broker 2 lost"),
             (120, "New leaders for 2 partitions"),

@@ -20,10 +20,10 @@ use records::Record;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::Sender;
 
-use self::source::{Read, Source};
+use self::source::{FetchResult, RecordSource};
 use crate::layout::Layout;
-use crate::links::Links;
-use crate::observe::{Observer, visible_ends};
+use crate::links::BrokerConnections;
+use crate::observe::{ClusterMonitor, query_visible_offsets};
 
 /// The request timeout. A Fetch response may be megabytes.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -44,13 +44,13 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// A record query from the web page.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Wanted {
+pub(crate) struct RecordQuery {
     pub topic: String,
     /// The partition to read, or `None` for all partitions.
     #[serde(default)]
     pub partition: Option<i32>,
     #[serde(default)]
-    pub start: Start,
+    pub start: StartPosition,
     /// The offsets at which to resume a previous read, by partition.
     #[serde(default)]
     pub positions: BTreeMap<i32, i64>,
@@ -58,7 +58,7 @@ pub(crate) struct Wanted {
     #[serde(default)]
     pub find: String,
     #[serde(default = "everywhere")]
-    pub look_in: Vec<Part>,
+    pub look_in: Vec<RecordPart>,
     #[serde(default)]
     pub isolation: Isolation,
     pub limit: usize,
@@ -66,7 +66,7 @@ pub(crate) struct Wanted {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Start {
+pub(crate) enum StartPosition {
     /// Reads backwards from the end offset.
     #[default]
     Newest,
@@ -81,14 +81,14 @@ pub(crate) enum Start {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Part {
+pub(crate) enum RecordPart {
     Key,
     Value,
     Headers,
 }
 
-fn everywhere() -> Vec<Part> {
-    vec![Part::Key, Part::Value, Part::Headers]
+fn everywhere() -> Vec<RecordPart> {
+    vec![RecordPart::Key, RecordPart::Value, RecordPart::Headers]
 }
 
 /// A message streamed to the page during a read.
@@ -96,7 +96,7 @@ fn everywhere() -> Vec<Part> {
 #[serde(rename_all = "snake_case")]
 pub(crate) enum ReadMessage {
     /// The next records, in display order.
-    Records(Vec<Shown>),
+    Records(Vec<RecordView>),
     /// The number of records read so far, and the total.
     Progress {
         read: i64,
@@ -113,16 +113,16 @@ pub(crate) enum ReadMessage {
 
 /// A Kafka record, in the form that is sent to the web page.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Shown {
+pub(crate) struct RecordView {
     pub partition: i32,
     pub offset: i64,
     /// The record timestamp in milliseconds, or -1 if the producer set none.
     pub at_ms: i64,
     /// Whether the timestamp type is `LogAppendTime`.
     pub by_log: bool,
-    pub key: Option<Text>,
-    pub value: Option<Text>,
-    pub headers: Vec<(String, Option<Text>)>,
+    pub key: Option<TextOrBase64>,
+    pub value: Option<TextOrBase64>,
+    pub headers: Vec<(String, Option<TextOrBase64>)>,
     /// The size of the value.
     pub bytes: usize,
     /// Whether the value was truncated.
@@ -132,12 +132,12 @@ pub(crate) struct Shown {
 /// A record's bytes in JSON: a string if they are text, otherwise an object with their base64.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(untagged)]
-pub(crate) enum Text {
+pub(crate) enum TextOrBase64 {
     Plain(String),
     Bytes { base64: String },
 }
 
-impl Text {
+impl TextOrBase64 {
     fn of(bytes: &[u8], is_cut: bool) -> Self {
         match std::str::from_utf8(bytes) {
             Ok(text) => Self::Plain(text.to_owned()),
@@ -151,18 +151,18 @@ impl Text {
     }
 }
 
-impl Shown {
+impl RecordView {
     fn of(partition: i32, record: &Record, by_log: bool, limit: usize) -> Self {
         let value = record.value.as_deref();
         let bytes = value.map_or(0, <[u8]>::len);
-        let text = |bytes: &Bytes| Text::of(bytes, false);
+        let text = |bytes: &Bytes| TextOrBase64::of(bytes, false);
         Self {
             partition,
             offset: record.offset,
             at_ms: record.timestamp,
             by_log,
             key: record.key.as_ref().map(text),
-            value: value.map(|it| Text::of(&it[..it.len().min(limit)], it.len() > limit)),
+            value: value.map(|it| TextOrBase64::of(&it[..it.len().min(limit)], it.len() > limit)),
             headers: record
                 .headers
                 .iter()
@@ -177,25 +177,25 @@ impl Shown {
 }
 
 /// The search text, and the parts of a record to search.
-struct Needle {
+struct SearchFilter {
     finder: Finder<'static>,
-    look_in: Vec<Part>,
+    look_in: Vec<RecordPart>,
 }
 
-impl Needle {
-    fn new(text: &str, look_in: &[Part]) -> Option<Self> {
+impl SearchFilter {
+    fn new(text: &str, look_in: &[RecordPart]) -> Option<Self> {
         let finder = Finder::new(text.as_bytes()).into_owned();
         (!text.is_empty()).then(|| Self { finder, look_in: look_in.to_vec() })
     }
 
-    fn is_in(&self, record: &Record) -> bool {
+    fn matches(&self, record: &Record) -> bool {
         let holds = |bytes: &Option<Bytes>| {
             bytes.as_deref().is_some_and(|it| self.finder.find(it).is_some())
         };
         self.look_in.iter().any(|part| match part {
-            Part::Key => holds(&record.key),
-            Part::Value => holds(&record.value),
-            Part::Headers => record
+            RecordPart::Key => holds(&record.key),
+            RecordPart::Value => holds(&record.value),
+            RecordPart::Headers => record
                 .headers
                 .iter()
                 .any(|(key, value)| self.finder.find(key).is_some() || holds(value)),
@@ -205,36 +205,40 @@ impl Needle {
 
 /// The offsets of one partition that remain to be read.
 #[derive(Clone, Copy, Debug)]
-struct Range {
+struct OffsetRange {
     from: i64,
     to: i64,
 }
 
 /// Reads until the range ends, the limit is reached, or the receiver is dropped.
-pub(crate) async fn read(observer: &Observer, wanted: &Wanted, told: &Sender<ReadMessage>) {
+pub(crate) async fn read(
+    observer: &ClusterMonitor,
+    wanted: &RecordQuery,
+    sender: &Sender<ReadMessage>,
+) {
     let mut reader = Reader::new(observer, wanted);
     let end = match wanted.start {
-        Start::Follow => reader.follow(told).await,
-        _ => reader.browse(told).await,
+        StartPosition::Follow => reader.follow(sender).await,
+        _ => reader.browse(sender).await,
     };
     if let Err(error) = end {
         // Ignore a closed response channel, because the browser may have disconnected.
-        let _ = told.send(ReadMessage::Failed(format!("{error:#}"))).await;
+        let _ = sender.send(ReadMessage::Failed(format!("{error:#}"))).await;
     }
 }
 
 /// Reads one record, untruncated.
 pub(crate) async fn read_one(
-    observer: &Observer,
+    observer: &ClusterMonitor,
     topic: &str,
     partition: i32,
     offset: i64,
     isolation: Isolation,
-) -> Result<Shown> {
-    let wanted = Wanted {
+) -> Result<RecordView> {
+    let wanted = RecordQuery {
         topic: topic.to_owned(),
         partition: Some(partition),
-        start: Start::Offset(offset),
+        start: StartPosition::Offset(offset),
         positions: BTreeMap::new(),
         find: String::new(),
         look_in: Vec::new(),
@@ -243,8 +247,8 @@ pub(crate) async fn read_one(
     };
     let mut reader = Reader::new(observer, &wanted);
     reader.value_bytes_max = usize::MAX;
-    let window = BTreeMap::from([(partition, Range { from: offset, to: offset + 1 })]);
-    let found = reader.read_windows(&window).await?.into_iter().next();
+    let window = BTreeMap::from([(partition, OffsetRange { from: offset, to: offset + 1 })]);
+    let found = reader.read_ranges(&window).await?.into_iter().next();
     found.with_context(|| {
         format!(
             "no record at offset {offset} of {topic}-{partition}: it was deleted or has not \
@@ -256,7 +260,7 @@ pub(crate) async fn read_one(
 /// Merges the partitions' records by timestamp, but keeps each partition in offset order even if
 /// its timestamps are out of order. Any prefix of the result thus skips no record of a partition,
 /// so the next read can resume after it.
-fn in_time(found: &mut [Shown], backwards: bool) {
+fn merge_by_timestamp(found: &mut [RecordView], backwards: bool) {
     found.sort_by_key(|it| (it.partition, it.offset));
     if backwards {
         found.reverse();
@@ -275,28 +279,28 @@ fn in_time(found: &mut [Shown], backwards: bool) {
 }
 
 struct Reader<'a> {
-    observer: &'a Observer,
-    wanted: &'a Wanted,
-    needle: Option<Needle>,
-    links: Links,
+    observer: &'a ClusterMonitor,
+    wanted: &'a RecordQuery,
+    needle: Option<SearchFilter>,
+    links: BrokerConnections,
     value_bytes_max: usize,
 }
 
 impl<'a> Reader<'a> {
-    fn new(observer: &'a Observer, wanted: &'a Wanted) -> Self {
+    fn new(observer: &'a ClusterMonitor, wanted: &'a RecordQuery) -> Self {
         Self {
             observer,
             wanted,
-            needle: Needle::new(&wanted.find, &wanted.look_in),
-            links: Links::new(&observer.bootstrap.credentials, RESPONSE_TIMEOUT),
+            needle: SearchFilter::new(&wanted.find, &wanted.look_in),
+            links: BrokerConnections::new(&observer.bootstrap.credentials, RESPONSE_TIMEOUT),
             value_bytes_max: VALUE_BYTES_MAX,
         }
     }
 
     /// The latest metadata, because leaders may change during a read.
     fn layout(&mut self) -> Arc<Layout> {
-        let layout = self.observer.known().layout.clone();
-        self.links.follow(&layout);
+        let layout = self.observer.lock_model().layout.clone();
+        self.links.update_brokers(&layout);
         layout
     }
 
@@ -320,10 +324,11 @@ impl<'a> Reader<'a> {
             }
             let led =
                 partitions.iter().filter_map(|(leader, place)| Some(((*leader)?, place.clone())));
-            let found = visible_ends(&mut self.links, led, timestamp, self.wanted.isolation)
-                .await
-                .remove(&name)
-                .unwrap_or_default();
+            let found =
+                query_visible_offsets(&mut self.links, led, timestamp, self.wanted.isolation)
+                    .await
+                    .remove(&name)
+                    .unwrap_or_default();
             if found.len() == partitions.len() {
                 return Ok(found.into_iter().collect());
             }
@@ -341,30 +346,30 @@ impl<'a> Reader<'a> {
     }
 
     /// The offset range to read in each partition.
-    async fn ranges(&mut self) -> Result<BTreeMap<i32, Range>> {
+    async fn ranges(&mut self) -> Result<BTreeMap<i32, OffsetRange>> {
         let (first, end) = (self.offsets(EARLIEST).await?, self.offsets(LATEST).await?);
         let at_time = match self.wanted.start {
-            Start::Time(at_ms) => self.offsets(at_ms.max(0)).await?,
+            StartPosition::Time(at_ms) => self.offsets(at_ms.max(0)).await?,
             _ => BTreeMap::new(),
         };
         let range = |(partition, end): (i32, i64)| {
             let first = first.get(&partition).copied().unwrap_or(0).min(end);
             let position = self.wanted.positions.get(&partition).copied();
             let range = match self.wanted.start {
-                Start::Newest => {
-                    Range { from: first, to: position.unwrap_or(end).clamp(first, end) }
+                StartPosition::Newest => {
+                    OffsetRange { from: first, to: position.unwrap_or(end).clamp(first, end) }
                 }
                 start => {
                     let from = match start {
-                        Start::Offset(offset) => offset,
+                        StartPosition::Offset(offset) => offset,
                         // ListOffsets returns -1 if no record is at or after the timestamp. Use the
                         // end offset in that case.
-                        Start::Time(_) => {
+                        StartPosition::Time(_) => {
                             at_time.get(&partition).copied().filter(|it| *it >= 0).unwrap_or(end)
                         }
                         _ => first,
                     };
-                    Range { from: position.unwrap_or(from).clamp(first, end), to: end }
+                    OffsetRange { from: position.unwrap_or(from).clamp(first, end), to: end }
                 }
             };
             (partition, range)
@@ -372,27 +377,27 @@ impl<'a> Reader<'a> {
         Ok(end.into_iter().map(range).collect())
     }
 
-    async fn browse(&mut self, told: &Sender<ReadMessage>) -> Result<()> {
+    async fn browse(&mut self, sender: &Sender<ReadMessage>) -> Result<()> {
         let mut left = self.ranges().await?;
-        let backwards = self.wanted.start == Start::Newest;
+        let backwards = self.wanted.start == StartPosition::Newest;
         let limit = self.wanted.limit.clamp(1, SHOWN_MAX);
         let mut step = if self.needle.is_some() { SEARCH_WINDOW } else { limit as i64 };
         let of: i64 = left.values().map(|it| it.to - it.from).sum();
         let (mut read, mut shown) = (0, 0);
         while shown < limit && left.values().any(|it| it.from < it.to) {
-            let window = |range: &Range| match backwards {
-                true => Range { from: range.from.max(range.to - step), to: range.to },
-                false => Range { from: range.from, to: range.to.min(range.from + step) },
+            let window = |range: &OffsetRange| match backwards {
+                true => OffsetRange { from: range.from.max(range.to - step), to: range.to },
+                false => OffsetRange { from: range.from, to: range.to.min(range.from + step) },
             };
-            let windows: BTreeMap<i32, Range> =
+            let windows: BTreeMap<i32, OffsetRange> =
                 left.iter().map(|(id, it)| (*id, window(it))).collect();
-            let mut found = self.read_windows(&windows).await?;
+            let mut found = self.read_ranges(&windows).await?;
             if found.is_empty() {
                 // No records were found, so read a larger offset range next time. An aborted
                 // transaction or compaction may leave a long gap in the offsets.
                 step = SEARCH_WINDOW.min(step * 2);
             }
-            in_time(&mut found, backwards);
+            merge_by_timestamp(&mut found, backwards);
             for (id, window) in &windows {
                 let range = left.get_mut(id).expect("it has a window");
                 if backwards {
@@ -415,19 +420,20 @@ impl<'a> Reader<'a> {
             shown += found.len();
             let news = [ReadMessage::Records(found), ReadMessage::Progress { read, of }];
             for it in news {
-                if told.send(it).await.is_err() {
+                if sender.send(it).await.is_err() {
                     return Ok(());
                 }
             }
         }
         let unread = left.iter().any(|(_, it)| it.from < it.to);
-        let position = |(id, it): (&i32, &Range)| (*id, if backwards { it.to } else { it.from });
+        let position =
+            |(id, it): (&i32, &OffsetRange)| (*id, if backwards { it.to } else { it.from });
         let positions = if unread { left.iter().map(position).collect() } else { BTreeMap::new() };
-        let _ = told.send(ReadMessage::End { positions }).await;
+        let _ = sender.send(ReadMessage::End { positions }).await;
         Ok(())
     }
 
-    async fn follow(&mut self, told: &Sender<ReadMessage>) -> Result<()> {
+    async fn follow(&mut self, sender: &Sender<ReadMessage>) -> Result<()> {
         let mut positions = self.offsets(LATEST).await?;
         loop {
             tokio::time::sleep(FOLLOW_INTERVAL).await;
@@ -440,16 +446,16 @@ impl<'a> Reader<'a> {
                 // scan every record.
                 let shown = if self.needle.is_some() { from } else { from.max(end - FOLLOWED_MAX) };
                 passed_over += shown - from;
-                windows.insert(partition, Range { from: shown, to: end });
+                windows.insert(partition, OffsetRange { from: shown, to: end });
             }
-            let mut found = self.read_windows(&windows).await?;
+            let mut found = self.read_ranges(&windows).await?;
             found.sort_by_key(|it| std::cmp::Reverse((it.at_ms, it.partition, it.offset)));
             let surplus = found.split_off(found.len().min(FOLLOWED_MAX as usize)).len() as i64;
             // Send a message even if there are no new records, to detect a disconnected browser.
             let news =
                 [ReadMessage::PassedOver(passed_over + surplus), ReadMessage::Records(found)];
             for it in news {
-                if told.send(it).await.is_err() {
+                if sender.send(it).await.is_err() {
                     return Ok(());
                 }
             }
@@ -458,8 +464,11 @@ impl<'a> Reader<'a> {
 
     /// Fetches the given offset range of each partition, from all leaders concurrently. Retries if
     /// a leader changes.
-    async fn read_windows(&mut self, windows: &BTreeMap<i32, Range>) -> Result<Vec<Shown>> {
-        let mut left: BTreeMap<i32, Range> = windows.clone();
+    async fn read_ranges(
+        &mut self,
+        windows: &BTreeMap<i32, OffsetRange>,
+    ) -> Result<Vec<RecordView>> {
+        let mut left: BTreeMap<i32, OffsetRange> = windows.clone();
         left.retain(|_, it| it.from < it.to);
         let mut found = Vec::new();
         let mut moved = Instant::now();
@@ -470,14 +479,14 @@ impl<'a> Reader<'a> {
                 .topics
                 .get(&name)
                 .with_context(|| format!("topic '{name}' no longer exists"))?;
-            let source = Source {
+            let source = RecordSource {
                 name: &name,
                 id: topic.id,
                 isolation: self.wanted.isolation,
                 needle: self.needle.as_ref(),
                 value_bytes_max: self.value_bytes_max,
             };
-            let mut by_leader: BTreeMap<i32, Vec<(i32, Range)>> = BTreeMap::new();
+            let mut by_leader: BTreeMap<i32, Vec<(i32, OffsetRange)>> = BTreeMap::new();
             for partition in &topic.partitions {
                 if let (Some(leader), Some(range)) = (partition.leader, left.get(&partition.index))
                 {
@@ -490,7 +499,7 @@ impl<'a> Reader<'a> {
             });
             let reads = futures::future::join_all(reads).await;
             let mut reason = "the leader is not available".to_owned();
-            for Read { records, done, failure } in reads {
+            for FetchResult { records, done, failure } in reads {
                 found.extend(records);
                 for partition in done {
                     left.remove(&partition);
@@ -515,25 +524,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_question_of_the_page_is_understood() {
-        let wanted: Wanted = serde_json::from_str(
+    fn a_record_query_is_parsed() {
+        let wanted: RecordQuery = serde_json::from_str(
             r#"{"topic": "orders", "start": {"time": 1700000000000}, "find": "x", "look_in": ["key"], "limit": 50}"#,
         )
         .unwrap();
         assert_eq!(
             (wanted.start, wanted.look_in),
-            (Start::Time(1_700_000_000_000), vec![Part::Key])
+            (StartPosition::Time(1_700_000_000_000), vec![RecordPart::Key])
         );
-        let wanted: Wanted =
+        let wanted: RecordQuery =
             serde_json::from_str(r#"{"topic": "orders", "start": "follow", "limit": 1}"#).unwrap();
-        assert_eq!((wanted.start, wanted.look_in.len()), (Start::Follow, 3));
+        assert_eq!((wanted.start, wanted.look_in.len()), (StartPosition::Follow, 3));
         assert!(
-            serde_json::from_str::<Wanted>(r#"{"topic": "orders", "limit": 1, "and": 1}"#).is_err()
+            serde_json::from_str::<RecordQuery>(r#"{"topic": "orders", "limit": 1, "and": 1}"#)
+                .is_err()
         );
     }
 
     #[test]
-    fn a_text_is_looked_for_where_it_is_wanted() {
+    fn a_search_covers_only_the_selected_record_parts() {
         let record = Record {
             offset: 7,
             timestamp: 1,
@@ -541,28 +551,32 @@ mod tests {
             value: Some("{\"visit\":99}".into()),
             headers: vec![("trace".into(), Some("abc".into()))],
         };
-        let is_in = |text, parts: &[Part]| Needle::new(text, parts).unwrap().is_in(&record);
-        assert!(is_in("55", &[Part::Key]) && !is_in("55", &[Part::Value, Part::Headers]));
+        let is_in =
+            |text, parts: &[RecordPart]| SearchFilter::new(text, parts).unwrap().matches(&record);
+        assert!(
+            is_in("55", &[RecordPart::Key])
+                && !is_in("55", &[RecordPart::Value, RecordPart::Headers])
+        );
         assert!(
             is_in("99", &everywhere())
                 && is_in("abc", &everywhere())
                 && is_in("trace", &everywhere())
         );
-        assert!(Needle::new("", &everywhere()).is_none());
+        assert!(SearchFilter::new("", &everywhere()).is_none());
     }
 
     #[test]
-    fn what_is_shown_of_a_partition_has_no_gap() {
+    fn merging_by_timestamp_keeps_each_partition_in_offset_order() {
         let shown = |partition, offset, at_ms| {
             let record =
                 Record { offset, timestamp: at_ms, key: None, value: None, headers: Vec::new() };
-            Shown::of(partition, &record, false, 0)
+            RecordView::of(partition, &record, false, 0)
         };
         // In partition 0, the timestamps decrease as the offsets increase.
         let all = || vec![shown(0, 0, 30), shown(0, 1, 20), shown(0, 2, 10), shown(1, 7, 25)];
         let order = |backwards| {
             let mut all = all();
-            in_time(&mut all, backwards);
+            merge_by_timestamp(&mut all, backwards);
             all.iter().map(|it| (it.partition, it.offset)).collect::<Vec<_>>()
         };
         assert_eq!(order(false), [(1, 7), (0, 0), (0, 1), (0, 2)]);
@@ -570,12 +584,21 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_text_travel_as_base64() {
-        assert_eq!(Text::of(b"\xff\x00", false), Text::Bytes { base64: "/wA=".into() });
-        assert_eq!(Text::of("Gr\u{fc}".as_bytes(), false), Text::Plain("Gr\u{fc}".into()));
-        assert_eq!(Text::of(&"Gr\u{fc}".as_bytes()[..3], true), Text::Plain("Gr".into()));
+    fn binary_data_is_sent_as_base64() {
+        assert_eq!(
+            TextOrBase64::of(b"\xff\x00", false),
+            TextOrBase64::Bytes { base64: "/wA=".into() }
+        );
+        assert_eq!(
+            TextOrBase64::of("Gr\u{fc}".as_bytes(), false),
+            TextOrBase64::Plain("Gr\u{fc}".into())
+        );
+        assert_eq!(
+            TextOrBase64::of(&"Gr\u{fc}".as_bytes()[..3], true),
+            TextOrBase64::Plain("Gr".into())
+        );
         // A complete 8-byte integer must not be mistaken for truncated UTF-8 text.
-        let number = Text::Bytes { base64: "AAAAAAAAAMg=".into() };
-        assert_eq!(Text::of(&200_i64.to_be_bytes(), false), number);
+        let number = TextOrBase64::Bytes { base64: "AAAAAAAAAMg=".into() };
+        assert_eq!(TextOrBase64::of(&200_i64.to_be_bytes(), false), number);
     }
 }

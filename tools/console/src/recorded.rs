@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use client::words::{count, duration};
-use recorder::{BrokerFailure, Cause, Cursor, Event, Page};
+use recorder::{BrokerFailure, Cause, Cursor, Event, EventPage};
 
 use crate::events::{self, Change, Source};
 
@@ -14,10 +14,10 @@ use crate::events::{self, Change, Source};
 /// their events.
 const CURSORS_MAX: usize = 16;
 
-pub(crate) type Line = (Source, events::Event);
+pub(crate) type SourcedEvent = (Source, events::Event);
 
 #[derive(Debug, Default)]
-pub(crate) struct Recorded {
+pub(crate) struct ControllerEventReader {
     /// How far the console has read each controller's recorded events, most recently read
     /// controller first. Kept per controller, so that no event is read twice when a former active
     /// controller becomes active again.
@@ -27,12 +27,17 @@ pub(crate) struct Recorded {
     fenced_at_ms: BTreeMap<i32, u64>,
 }
 
-impl Recorded {
+impl ControllerEventReader {
     pub(crate) fn cursor(&self) -> Cursor {
         self.cursors.front().copied().unwrap_or_default()
     }
 
-    pub(crate) fn read(&mut self, now_ms: u64, controller: i32, page: Page) -> Vec<Line> {
+    pub(crate) fn read(
+        &mut self,
+        now_ms: u64,
+        controller: i32,
+        page: EventPage,
+    ) -> Vec<SourcedEvent> {
         let known = self.cursors.iter().position(|it| it.process == page.next.process);
         let read = known.and_then(|it| self.cursors.remove(it)).map_or(0, |it| it.after);
         self.cursors.push_front(page.next);
@@ -128,13 +133,13 @@ mod tests {
             unix_us: 0,
             event,
         };
-        let page = Page {
+        let page = EventPage {
             next: Cursor { process: 7, after: 5 },
             uptime_us: 10_000_000,
             events: (1..).zip(events).map(entry).collect(),
-            ..Page::default()
+            ..EventPage::default()
         };
-        let mut recorded = Recorded::default();
+        let mut recorded = ControllerEventReader::default();
         let expected = [
             (41_000, true, "Broker 2 lost: its process has exited".to_owned()),
             (41_500, false, "Broker 2 is back after 500 ms".to_owned()),
@@ -142,7 +147,7 @@ mod tests {
         ];
         let lines = recorded.read(50_000, 101, page.clone()).into_iter();
         assert_eq!(Vec::from_iter(lines.map(|(_, it)| (it.at_ms, it.bad, it.text))), expected);
-        recorded.read(51_000, 102, Page::default());
+        recorded.read(51_000, 102, EventPage::default());
         assert_eq!(recorded.read(52_000, 101, page), []);
     }
 }

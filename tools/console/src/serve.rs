@@ -25,15 +25,15 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
 use serde_json::{Value, json};
-use tls::Handshakes;
+use tls::HandshakeLimiter;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::{ReceiverStream, WatchStream};
 
-use crate::guard::{Guard, Refusal, Visitor};
-use crate::observe::Observer;
-use crate::read::{Wanted, read};
+use crate::guard::{AccessGuard, Rejection, RequestInfo};
+use crate::observe::ClusterMonitor;
+use crate::read::{RecordQuery, read};
 
 /// The maximum number of HTTP connections. A browser opens several per page.
 const CONNECTIONS_MAX: usize = 128;
@@ -110,14 +110,14 @@ impl Asset {
 
 /// The console's listener and URL.
 #[derive(Debug)]
-pub struct Address {
+pub struct ConsoleListener {
     listener: TcpListener,
     token: Option<String>,
     /// The console's URL, for opening in a browser.
     pub url: String,
 }
 
-impl Address {
+impl ConsoleListener {
     /// Binds `port`, or any port if it is 0. Requires a token if other hosts can reach the address,
     /// or if the console has credentials, which other local users must not be able to use.
     pub async fn bind(ip: IpAddr, port: u16, credentials: &client::Credentials) -> Result<Self> {
@@ -132,14 +132,14 @@ impl Address {
         let token = needs_token.then(|| uuid::Uuid::new_v4().simple().to_string());
         let url = match &token {
             None => format!("http://localhost:{port}/"),
-            Some(token) => format!("http://{}:{port}/?token={token}", name_of(ip)),
+            Some(token) => format!("http://{}:{port}/?token={token}", url_host(ip)),
         };
         Ok(Self { listener, token, url })
     }
 }
 
 /// The host name for the console's URL.
-fn name_of(ip: IpAddr) -> String {
+fn url_host(ip: IpAddr) -> String {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     match ip {
         _ if ip.is_unspecified() && !name.trim().is_empty() => name.trim().to_owned(),
@@ -148,29 +148,30 @@ fn name_of(ip: IpAddr) -> String {
     }
 }
 
-/// The state shared by all request handlers.
-struct Site {
-    observer: Arc<Observer>,
-    guard: Guard,
+struct AppState {
+    observer: Arc<ClusterMonitor>,
+    guard: AccessGuard,
     /// Whether the console's users may modify the cluster.
     changes: bool,
 }
 
 /// Serves the web console until the future is dropped. `changes` allows its users to modify the
 /// cluster.
-pub async fn serve(address: Address, observer: Arc<Observer>, changes: bool) {
-    let site = Arc::new(Site { observer, guard: Guard { token: address.token }, changes });
+pub async fn serve(address: ConsoleListener, observer: Arc<ClusterMonitor>, changes: bool) {
+    let site =
+        Arc::new(AppState { observer, guard: AccessGuard { token: address.token }, changes });
     let router = Router::new()
         .route("/", get(page))
-        .route("/live", get(live))
-        .route("/ask", post(ask))
-        .route("/read", post(records))
-        .route("/change", post(change))
+        .route("/live", get(stream_snapshots))
+        .route("/ask", post(handle_query))
+        .route("/read", post(stream_records))
+        .route("/change", post(handle_change))
         .fallback(asset)
         .layer(from_fn_with_state(site.clone(), guard))
         .with_state(site);
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let mut slots = Handshakes::new(PENDING_MAX, Duration::MAX).with_grace_period(GRACE_PERIOD);
+    let mut slots =
+        HandshakeLimiter::new(PENDING_MAX, Duration::MAX).with_grace_period(GRACE_PERIOD);
     let mut connections = JoinSet::new();
     loop {
         while connections.try_join_next().is_some() {}
@@ -202,13 +203,13 @@ pub async fn serve(address: Address, observer: Arc<Observer>, changes: bool) {
 }
 
 /// Access control middleware that runs before every handler.
-async fn guard(State(site): State<Arc<Site>>, request: Request, next: Next) -> Response {
+async fn guard(State(site): State<Arc<AppState>>, request: Request, next: Next) -> Response {
     let headers = request.headers();
     let text = |name: HeaderName| headers.get(name).and_then(|it| it.to_str().ok());
     let is_page = request.method() == Method::GET && request.uri().path() == "/";
     let query = request.uri().query().unwrap_or_default();
     let given = query.split('&').find_map(|it| it.strip_prefix("token=")).filter(|_| is_page);
-    let visitor = Visitor {
+    let visitor = RequestInfo {
         host: text(HOST).unwrap_or_default(),
         origin: text(ORIGIN),
         site: text(HeaderName::from_static("sec-fetch-site")),
@@ -224,7 +225,7 @@ async fn guard(State(site): State<Arc<Site>>, request: Request, next: Next) -> R
             let cookie = format!("{COOKIE_NAME}={token}; HttpOnly; SameSite=Lax; Path=/");
             (StatusCode::SEE_OTHER, [(SET_COOKIE, cookie), (LOCATION, "/".into())]).into_response()
         }
-        (Err(refusal), _) => refuse(refusal),
+        (Err(refusal), _) => reject(refusal),
     };
     let headers = response.headers_mut();
     for (name, value) in [
@@ -245,15 +246,15 @@ fn cookie(headers: &HeaderMap) -> Option<&str> {
     cookies.filter_map(|it| it.trim().split_once('=')).find(|it| it.0 == COOKIE_NAME).map(|it| it.1)
 }
 
-fn refuse(refusal: Refusal) -> Response {
+fn reject(refusal: Rejection) -> Response {
     let (status, why) = match refusal {
-        Refusal::Host => (
+        Rejection::Host => (
             StatusCode::MISDIRECTED_REQUEST,
             "The console only accepts requests for localhost. To use another hostname, start it \
              with --listen.",
         ),
-        Refusal::Origin => (StatusCode::FORBIDDEN, "Cross-origin requests are not allowed."),
-        Refusal::Token => (
+        Rejection::Origin => (StatusCode::FORBIDDEN, "Cross-origin requests are not allowed."),
+        Rejection::Token => (
             StatusCode::UNAUTHORIZED,
             "Missing or invalid access token. Open the URL printed by `janus console`.",
         ),
@@ -261,7 +262,7 @@ fn refuse(refusal: Refusal) -> Response {
     (status, [(CONTENT_TYPE, "text/plain")], format!("{why}\n")).into_response()
 }
 
-async fn page(State(site): State<Arc<Site>>) -> Response {
+async fn page(State(site): State<Arc<AppState>>) -> Response {
     let rights = match (site.changes, &site.observer.local) {
         (false, _) => "",
         (true, None) => "change",
@@ -287,43 +288,43 @@ async fn asset(request: Request) -> Response {
 }
 
 /// Streams cluster snapshots to the browser as server-sent events. A slow browser skips some.
-async fn live(State(site): State<Arc<Site>>) -> Response {
-    let views = WatchStream::new(site.observer.views()).map(|view| {
+async fn stream_snapshots(State(site): State<Arc<AppState>>) -> Response {
+    let views = WatchStream::new(site.observer.subscribe()).map(|view| {
         let json = serde_json::to_string(&*view).expect("a view is plain data");
         Ok::<_, Infallible>(Bytes::from(format!("data: {json}\n\n")))
     });
     ([(CONTENT_TYPE, "text/event-stream")], Body::from_stream(views)).into_response()
 }
 
-async fn ask(State(site): State<Arc<Site>>, body: Bytes) -> Response {
+async fn handle_query(State(site): State<Arc<AppState>>, body: Bytes) -> Response {
     match serde_json::from_slice(&body) {
         Ok(question) => {
             let answer =
-                tokio::time::timeout(RESPONSE_TIMEOUT, site.observer.answer(question)).await;
-            answer_with(
+                tokio::time::timeout(RESPONSE_TIMEOUT, site.observer.run_query(question)).await;
+            json_response(
                 answer.unwrap_or_else(|_| Err(anyhow!("the request to the cluster timed out"))),
             )
         }
-        Err(error) => answer_with(Err(error.into())),
+        Err(error) => json_response(Err(error.into())),
     }
 }
 
-async fn change(State(site): State<Arc<Site>>, body: Bytes) -> Response {
+async fn handle_change(State(site): State<Arc<AppState>>, body: Bytes) -> Response {
     if !site.changes {
-        return answer_with(Err(anyhow!(
+        return json_response(Err(anyhow!(
             "the console is read-only; restart it with --allow-changes"
         )));
     }
     let change = match serde_json::from_slice(&body) {
         Ok(change) => change,
-        Err(error) => return answer_with(Err(error.into())),
+        Err(error) => return json_response(Err(error.into())),
     };
     // Spawn a task, so that the change completes even if the browser disconnects.
     let work = tokio::spawn(async move { site.observer.change(change).await });
-    answer_with(work.await.unwrap_or_else(|error| Err(error.into())))
+    json_response(work.await.unwrap_or_else(|error| Err(error.into())))
 }
 
-fn answer_with(answer: Result<Value>) -> Response {
+fn json_response(answer: Result<Value>) -> Response {
     let (status, json) = match answer {
         Ok(value) => (StatusCode::OK, value),
         Err(error) => (StatusCode::UNPROCESSABLE_ENTITY, json!({ "error": format!("{error:#}") })),
@@ -332,10 +333,10 @@ fn answer_with(answer: Result<Value>) -> Response {
 }
 
 /// Streams records as JSON lines while they are found. Stops when the browser disconnects.
-async fn records(State(site): State<Arc<Site>>, body: Bytes) -> Response {
-    let wanted: Wanted = match serde_json::from_slice(&body) {
+async fn stream_records(State(site): State<Arc<AppState>>, body: Bytes) -> Response {
+    let wanted: RecordQuery = match serde_json::from_slice(&body) {
         Ok(wanted) => wanted,
-        Err(error) => return answer_with(Err(error.into())),
+        Err(error) => return json_response(Err(error.into())),
     };
     let (told, lines) = tokio::sync::mpsc::channel(LINES_MAX);
     tokio::spawn(async move { read(&site.observer, &wanted, &told).await });

@@ -6,7 +6,7 @@ use client::words::{bytes, duration, thousands};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use crate::headline::Sign;
+use crate::headline::StatusIcon;
 use crate::view::{BrokerRow, GroupRow, TopicRow, View};
 use crate::watch::BrokerState;
 
@@ -32,15 +32,15 @@ impl Screen {
         let mut lines = Vec::new();
         for headline in &view.headlines {
             let (sign, color) = match headline.sign {
-                Sign::Yes => ("✓", "32"),
-                Sign::Warn => ("▲", "33"),
-                Sign::No => ("✗", "31"),
-                Sign::Open => ("?", "2"),
+                StatusIcon::Yes => ("✓", "32"),
+                StatusIcon::Warn => ("▲", "33"),
+                StatusIcon::No => ("✗", "31"),
+                StatusIcon::Open => ("?", "2"),
             };
             let text = format!("{sign} {}. {}", headline.verdict, headline.sentence);
             lines.push(self.paint(&text, &format!("1;{color}")));
         }
-        lines.push(self.paint(&facts(view), "0"));
+        lines.push(self.paint(&summary_line(view), "0"));
         lines.push(String::new());
         if !view.failover.is_empty() {
             let steps = view.failover.iter();
@@ -50,7 +50,7 @@ impl Screen {
         }
         for (name, values) in [("written", &view.rates.written), ("read", &view.rates.read)] {
             let now = thousands(u64::from(values.last().copied().unwrap_or(0)));
-            let line = format!("{name:<8}{now:>10}/s  {}", bars(values, BAR_COLUMNS));
+            let line = format!("{name:<8}{now:>10}/s  {}", sparkline(values, BAR_COLUMNS));
             lines.push(self.paint(&line, "0"));
         }
         lines.push(String::new());
@@ -79,7 +79,7 @@ impl Screen {
         lines.push(String::new());
         let room = self.rows.saturating_sub(lines.len());
         for event in view.events.iter().take(room) {
-            let line = format!("{}  {}", clock(event.at_ms), event.text);
+            let line = format!("{}  {}", format_time(event.at_ms), event.text);
             lines.push(self.paint(&line, if event.bad { "31" } else { "0" }));
         }
         lines.truncate(self.rows);
@@ -99,7 +99,7 @@ impl Screen {
     }
 }
 
-fn facts(view: &View) -> String {
+fn summary_line(view: &View) -> String {
     let mut facts = String::new();
     if let Some(mode) = &view.coordination.mode {
         let _ = write!(facts, "mode {mode}   ");
@@ -151,14 +151,14 @@ fn topic_line(topic: &TopicRow, width: usize) -> String {
         topic.name,
         topic.partitions,
         thousands(u64::from(topic.rate)),
-        bars(&topic.rates, TOPIC_BAR_COLUMNS),
+        sparkline(&topic.rates, TOPIC_BAR_COLUMNS),
         groups.join(", ")
     )
 }
 
 /// Draws the latest `values` as a sparkline that is `columns` wide. Each column shows the maximum
 /// of several consecutive values.
-fn bars(values: &[u32], columns: usize) -> String {
+fn sparkline(values: &[u32], columns: usize) -> String {
     let share = crate::flow::STEPS_MAX / columns;
     let top = values.iter().copied().max().unwrap_or(0).max(1);
     // Group the samples into columns from the newest one, so that only the oldest column can be
@@ -170,7 +170,7 @@ fn bars(values: &[u32], columns: usize) -> String {
     bars.iter().rev().collect()
 }
 
-fn clock(at_ms: u64) -> String {
+fn format_time(at_ms: u64) -> String {
     let time = Timestamp::from_millisecond(at_ms as i64).unwrap_or_default();
     time.to_zoned_datetime(TimeZone::system()).strftime("%H:%M:%S").to_string()
 }
@@ -180,11 +180,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_value_stands_at_the_right_end() {
+    fn the_newest_value_is_rightmost() {
         let mut values = vec![0; 40];
         values.push(10);
-        assert_eq!(bars(&values, 20), format!("{}▁▁▁▁▁▁█", " ".repeat(13)));
-        assert_eq!(bars(&[], 20), " ".repeat(20));
+        assert_eq!(sparkline(&values, 20), format!("{}▁▁▁▁▁▁█", " ".repeat(13)));
+        assert_eq!(sparkline(&[], 20), " ".repeat(20));
     }
 
     #[test]

@@ -8,11 +8,11 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::events::Event;
-use crate::flow::Progress;
+use crate::flow::GroupProgress;
 use crate::headline::{Headline, headlines};
 use crate::layout::Partition;
 use crate::outage::{Outage, Step};
-use crate::watch::{BrokerState, ControllerState, Group, Watch};
+use crate::watch::{BrokerState, ClusterModel, ControllerState, Group};
 
 /// The maximum numbers of partitions, replicas and topics displayed. The rest are only counted.
 const MAP_PARTITIONS_MAX: usize = 240;
@@ -50,11 +50,11 @@ pub struct View {
     /// The steps of the latest broker failover. Empty if there was none recently.
     pub failover: Vec<Step>,
     /// Produce and consume rates, in records per second.
-    pub rates: Series,
+    pub rates: RateSeries,
     /// The combined growth rate of all brokers' logs, in bytes per second.
     pub bytes_per_s: u64,
     /// The replica assignment and the state of each replica.
-    pub map: Map,
+    pub map: ReplicaGrid,
     /// The topics with the highest produce rates, sorted by name.
     pub topics: Vec<TopicRow>,
     /// The total number of topics.
@@ -67,7 +67,7 @@ pub struct View {
 
 /// Produce and consume rates over time.
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct Series {
+pub struct RateSeries {
     /// The time of each sample, in milliseconds since 1970.
     pub at_ms: Vec<u64>,
     /// Records produced per second.
@@ -106,12 +106,12 @@ pub struct BrokerRow {
 /// One letter per partition and broker: `L` leader, `N` new leader since the last failover, `F`
 /// in-sync follower, `B` behind (out of sync), `G` gone (its broker is down), `.` no replica.
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct Map {
+pub struct ReplicaGrid {
     /// Broker IDs. Character `i` of each partition's string in `topics` is the state of its replica
     /// on `brokers[i]`.
     pub brokers: Vec<i32>,
     /// Each topic's name, with one string per partition. A string has one letter per broker, which
-    /// encodes the state of that broker's replica; see [`Map`].
+    /// encodes the state of that broker's replica; see [`ReplicaGrid`].
     pub topics: Vec<(Arc<str>, Vec<String>)>,
     /// The number of partitions omitted because of the display limits.
     pub left_out: usize,
@@ -163,7 +163,7 @@ impl GroupRow {
 
 /// A group's lag growth and consume rate, in records per second.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub(crate) struct Pace {
+pub(crate) struct GroupRates {
     pub growth: i32,
     pub rate: u32,
 }
@@ -178,7 +178,7 @@ pub(crate) struct GroupSummary {
     pub rate: u32,
 }
 
-impl Watch {
+impl ClusterModel {
     /// Builds the cluster snapshot that the web page and `janus top` display.
     pub(crate) fn view(&self, now_ms: u64) -> View {
         let outage = self.last_outage(now_ms);
@@ -195,15 +195,15 @@ impl Watch {
             coordination: self.coordination.clone(),
             partitions: partitions().count(),
             offline: partitions().filter(|it| it.leader.is_none()).count(),
-            short: partitions().filter(|it| it.is_short()).count(),
+            short: partitions().filter(|it| it.is_under_replicated()).count(),
             failover: outage.map(|it| it.steps(now_ms)).unwrap_or_default(),
-            rates: Series {
+            rates: RateSeries {
                 at_ms: self.rates.iter().map(|it| it.at_ms).collect(),
                 written: self.rates.iter().map(|it| it.written.round() as u32).collect(),
                 read: self.rates.iter().map(|it| it.read.round() as u32).collect(),
             },
             bytes_per_s: brokers.iter().filter_map(|it| it.bytes_per_s).sum(),
-            map: self.map(&brokers, outage),
+            map: self.replica_grid(&brokers, outage),
             topics: self.topic_rows(""),
             topics_all: self.layout.topics.len(),
             events: self.events.iter().cloned().collect(),
@@ -214,7 +214,7 @@ impl Watch {
 
     fn broker_row(&self, id: i32) -> BrokerRow {
         let serving = self.layout.brokers.get(&id);
-        let state = self.state(id);
+        let state = self.broker_state(id);
         let held =
             self.layout.partitions().map(|(_, it)| it).filter(|it| it.replicas.contains(&id));
         let (mut leads, mut follows, mut lacks) = (0, 0, 0);
@@ -244,7 +244,7 @@ impl Watch {
     }
 
     /// Builds the partition-by-broker grid of replica states, up to the display limits.
-    fn map(&self, brokers: &[BrokerRow], outage: Option<&Outage>) -> Map {
+    fn replica_grid(&self, brokers: &[BrokerRow], outage: Option<&Outage>) -> ReplicaGrid {
         let ids: Vec<i32> = brokers.iter().map(|it| it.id).collect();
         let columns = MAP_PARTITIONS_MAX.min(MAP_REPLICAS_MAX / brokers.len().max(1));
         let mut room = columns;
@@ -252,7 +252,7 @@ impl Watch {
         for name in self.topics_in_order() {
             let partitions = &self.layout.topics[&name].partitions;
             let shown = partitions.iter().take(room);
-            let letters = shown.map(|it| self.letters(&name, it, &ids, outage));
+            let letters = shown.map(|it| self.replica_letters_during(&name, it, &ids, outage));
             let letters: Vec<String> = letters.collect();
             room -= letters.len();
             if !letters.is_empty() {
@@ -260,21 +260,21 @@ impl Watch {
             }
         }
         let left_out = self.layout.partitions().count() - (columns - room);
-        Map { brokers: ids, topics, left_out }
+        ReplicaGrid { brokers: ids, topics, left_out }
     }
 
-    /// Encodes the states of one partition's replicas as one letter per broker; see [`Map`].
-    pub(crate) fn letters_of(
+    /// Encodes the states of one partition's replicas as one letter per broker; see [`ReplicaGrid`].
+    pub(crate) fn replica_letters(
         &self,
         topic: &Arc<str>,
         partition: &Partition,
         brokers: &[i32],
         now_ms: u64,
     ) -> String {
-        self.letters(topic, partition, brokers, self.last_outage(now_ms))
+        self.replica_letters_during(topic, partition, brokers, self.last_outage(now_ms))
     }
 
-    fn letters(
+    fn replica_letters_during(
         &self,
         topic: &Arc<str>,
         partition: &Partition,
@@ -287,7 +287,7 @@ impl Watch {
         });
         let letter = |id: &i32| match partition {
             it if !it.replicas.contains(id) => '.',
-            _ if self.state(*id) == BrokerState::Down => 'G',
+            _ if self.broker_state(*id) == BrokerState::Down => 'G',
             it if it.leader == Some(*id) => {
                 if is_moved {
                     'N'
@@ -340,7 +340,7 @@ impl Watch {
         TopicRow {
             partitions: partitions.len(),
             offline: partitions.iter().filter(|it| it.leader.is_none()).count(),
-            short: partitions.iter().filter(|it| it.is_short()).count(),
+            short: partitions.iter().filter(|it| it.is_under_replicated()).count(),
             rate: flow.map_or(0, |it| it.rate().round() as u32),
             rates: flow
                 .map(|it| it.rates.iter().map(|it| it.round() as u32).collect())
@@ -358,21 +358,21 @@ impl Watch {
                 name: name.clone(),
                 state: group.state.clone(),
                 lag: progress.lag(),
-                growth: progress.growth().map(|it| it.round() as i32),
+                growth: progress.lag_growth().map(|it| it.round() as i32),
                 rate: progress.rate().round() as u32,
-                lags: progress.lags().collect(),
+                lags: progress.lag_history().collect(),
             })
         };
         self.groups.iter().filter_map(reads).collect()
     }
 
     /// A topic's produce and consume rates.
-    pub(crate) fn topic_series(&self, topic: &Arc<str>) -> Series {
-        let Some(flow) = self.flows.get(topic) else { return Series::default() };
+    pub(crate) fn topic_series(&self, topic: &Arc<str>) -> RateSeries {
+        let Some(flow) = self.flows.get(topic) else { return RateSeries::default() };
         let steps = self.rates.len().min(flow.rates.len());
         let read: f32 =
             self.groups.values().filter_map(|it| Some(it.topics.get(topic)?.rate())).sum();
-        Series {
+        RateSeries {
             at_ms: self.rates.iter().skip(self.rates.len() - steps).map(|it| it.at_ms).collect(),
             written: flow
                 .rates
@@ -391,7 +391,7 @@ impl Watch {
             name: name.clone(),
             state: group.state.clone(),
             topics: group.topics.keys().cloned().collect(),
-            lag: group.topics.values().map(Progress::lag).sum(),
+            lag: group.topics.values().map(GroupProgress::lag).sum(),
             rate: group.topics.values().map(|it| it.rate().round() as u32).sum(),
         };
         self.groups.iter().map(summary).collect()
@@ -399,10 +399,11 @@ impl Watch {
 
     /// A group's consume rate and lag growth over all its topics. `None` until there are enough
     /// samples.
-    pub(crate) fn pace_of(&self, group: &str) -> Option<Pace> {
+    pub(crate) fn group_rates(&self, group: &str) -> Option<GroupRates> {
         let topics = || self.groups.get(group).into_iter().flat_map(|it| it.topics.values());
-        let growth = topics().filter_map(Progress::growth).reduce(|one, other| one + other)?;
-        let rate = topics().map(Progress::rate).sum::<f32>().round() as u32;
-        Some(Pace { growth: growth.round() as i32, rate })
+        let growth =
+            topics().filter_map(GroupProgress::lag_growth).reduce(|one, other| one + other)?;
+        let rate = topics().map(GroupProgress::rate).sum::<f32>().round() as u32;
+        Some(GroupRates { growth: growth.round() as i32, rate })
     }
 }

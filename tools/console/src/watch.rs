@@ -4,17 +4,17 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use client::Disks;
-use client::words::{brokers, count, sentence};
+use client::DiskUsage;
+use client::words::{brokers, capitalize, count};
 use cluster::{Health, Mode, Status};
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::events::{Change, Event, EventList, Source};
-use crate::flow::{Flow, Progress, STEPS_MAX};
+use crate::flow::{GroupProgress, ProduceRate, STEPS_MAX};
 use crate::layout::{Layout, TopicPartition};
 use crate::outage::Outage;
-use crate::recorded::Recorded;
+use crate::recorded::ControllerEventReader;
 
 /// How long an outage stays visible after it has ended.
 const REMEMBERED_MS: u64 = 60_000;
@@ -23,7 +23,7 @@ const REMEMBERED_MS: u64 = 60_000;
 const SAME_REASON_MS: u64 = 10_000;
 
 /// Partition end offsets by topic.
-pub(crate) type Ends = BTreeMap<Arc<str>, Vec<(i32, i64)>>;
+pub(crate) type EndOffsets = BTreeMap<Arc<str>, Vec<(i32, i64)>>;
 
 /// The result of one request or connection probe by which the console monitors the cluster.
 #[derive(Debug)]
@@ -37,22 +37,22 @@ pub(crate) enum Observation {
     /// A broker no longer accepts connections: its process has exited, or its host is unreachable.
     Gone(i32),
     /// The end offsets of all partitions whose leaders responded.
-    Ends(Ends),
+    Ends(EndOffsets),
     /// The end offsets of only those partitions on which writes have not resumed after a failover.
-    SomeEnds(Ends),
+    SomeEnds(EndOffsets),
     /// A broker's DescribeLogDirs result.
-    Disks(i32, Disks),
+    Disks(i32, DiskUsage),
     /// Every consumer group, and what it has committed.
-    Groups(BTreeMap<String, Committed>),
+    Groups(BTreeMap<String, GroupCommits>),
     /// The result of a health check.
     Status(Result<Arc<Status>, String>),
     /// A batch of new cluster events, with the ID of the active controller that recorded them.
-    Events(i32, recorder::Page),
+    Events(i32, recorder::EventPage),
 }
 
 /// A consumer group's state and committed offsets.
 #[derive(Debug, Default)]
-pub(crate) struct Committed {
+pub(crate) struct GroupCommits {
     /// The group state, such as `Stable` or `Empty`.
     pub state: String,
     pub offsets: BTreeMap<Arc<str>, BTreeMap<i32, i64>>,
@@ -78,7 +78,7 @@ pub struct ControllerState {
 
 /// The latest mode switch requested through this console, running or finished.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Switching {
+pub(crate) struct ModeSwitch {
     pub to: Mode,
     pub began_ms: u64,
     /// The output of `janus mode status -o json` during the switch.
@@ -100,14 +100,14 @@ pub(crate) struct Rates {
 #[derive(Debug, Default)]
 pub(crate) struct Group {
     pub state: String,
-    pub topics: BTreeMap<Arc<str>, Progress>,
+    pub topics: BTreeMap<Arc<str>, GroupProgress>,
 }
 
 /// A broker's disk usage and the rate at which that usage grows.
 #[derive(Debug)]
-pub(crate) struct Stored {
+pub(crate) struct DiskSample {
     at_ms: u64,
-    pub disks: Disks,
+    pub disks: DiskUsage,
     pub bytes_per_s: u64,
 }
 
@@ -126,17 +126,17 @@ pub enum BrokerState {
 
 /// The console's model of the cluster, built from the results of polling it.
 #[derive(Debug, Default)]
-pub(crate) struct Watch {
+pub(crate) struct ClusterModel {
     pub layout: Arc<Layout>,
     /// Set while no broker responds: the time at which this began, in milliseconds, and the error
     /// message.
     pub silence: Option<(u64, String)>,
     reached: BTreeMap<i32, bool>,
-    pub flows: BTreeMap<Arc<str>, Flow>,
+    pub flows: BTreeMap<Arc<str>, ProduceRate>,
     pub rates: VecDeque<Rates>,
     measured_ms: Option<u64>,
     pub groups: BTreeMap<String, Group>,
-    pub stored: BTreeMap<i32, Stored>,
+    pub stored: BTreeMap<i32, DiskSample>,
     pub status: Option<Arc<Status>>,
     /// The error message, if the last health check could not be completed.
     pub status_error: Option<String>,
@@ -146,10 +146,10 @@ pub(crate) struct Watch {
     /// lost leadership.
     led_before: BTreeMap<TopicPartition, (i32, u64)>,
     pub events: EventList,
-    pub recorded: Recorded,
+    pub recorded: ControllerEventReader,
 }
 
-impl Watch {
+impl ClusterModel {
     /// Applies an observation. Returns true if a new view should be published immediately.
     pub(crate) fn apply(&mut self, now_ms: u64, news: Observation) -> bool {
         match news {
@@ -163,15 +163,15 @@ impl Watch {
             Observation::Gone(broker) => {
                 let is_new = self.reached.insert(broker, false) != Some(false);
                 if is_new && self.layout.brokers.contains_key(&broker) {
-                    self.lose(now_ms, broker);
+                    self.record_broker_loss(now_ms, broker);
                 }
                 is_new
             }
             Observation::Ends(ends) => {
-                self.measure(now_ms, &ends);
-                self.look_for_writes(now_ms, &ends)
+                self.sample_rates(now_ms, &ends);
+                self.detect_resumed_writes(now_ms, &ends)
             }
-            Observation::SomeEnds(ends) => self.look_for_writes(now_ms, &ends),
+            Observation::SomeEnds(ends) => self.detect_resumed_writes(now_ms, &ends),
             Observation::Disks(broker, disks) => {
                 self.apply_disks(now_ms, broker, disks);
                 false
@@ -196,7 +196,7 @@ impl Watch {
         holders.chain(self.layout.brokers.keys().copied()).collect()
     }
 
-    pub(crate) fn state(&self, broker: i32) -> BrokerState {
+    pub(crate) fn broker_state(&self, broker: i32) -> BrokerState {
         match (self.reached.get(&broker), self.layout.brokers.contains_key(&broker)) {
             (Some(false), _) => BrokerState::Down,
             (_, true) => BrokerState::Running,
@@ -211,25 +211,24 @@ impl Watch {
         self.outages.values().filter(|it| !is_over(it)).max_by_key(|it| it.at_ms)
     }
 
-    /// Whether a failover is in progress.
-    pub(crate) fn is_urgent(&self, now_ms: u64) -> bool {
-        self.outages.values().any(|it| it.is_urgent(now_ms))
+    pub(crate) fn is_failing_over(&self, now_ms: u64) -> bool {
+        self.outages.values().any(|it| it.is_failing_over(now_ms))
     }
 
     /// The partitions on which writes have not resumed after a recent failover.
-    pub(crate) fn urgent(&self, now_ms: u64) -> Vec<TopicPartition> {
-        self.outages.values().flat_map(|it| it.urgent(now_ms)).cloned().collect()
+    pub(crate) fn stalled_partitions(&self, now_ms: u64) -> Vec<TopicPartition> {
+        self.outages.values().flat_map(|it| it.stalled_partitions(now_ms)).cloned().collect()
     }
 
-    fn tell(&mut self, at_ms: u64, bad: bool, text: impl Into<String>) {
+    fn add_event(&mut self, at_ms: u64, bad: bool, text: impl Into<String>) {
         self.events.add(Source::Only, Event { at_ms, text: text.into(), bad });
     }
 
-    fn tell_polled(&mut self, change: Change, at_ms: u64, bad: bool, text: String) {
+    fn add_polled_event(&mut self, change: Change, at_ms: u64, bad: bool, text: String) {
         self.events.add(Source::Polled(change), Event { at_ms, text, bad });
     }
 
-    fn lose(&mut self, now_ms: u64, broker: i32) {
+    fn record_broker_loss(&mut self, now_ms: u64, broker: i32) {
         let is_known = self.outages.get(&broker).is_some_and(|it| it.back_ms.is_none());
         if !is_known {
             let outage = Outage::new(broker, now_ms, self.led_by(now_ms, broker), &self.flows);
@@ -238,7 +237,7 @@ impl Watch {
                 led => format!("; it was the leader of {}", count(led, "partition")),
             };
             self.outages.insert(broker, outage);
-            self.tell_polled(
+            self.add_polled_event(
                 Change::BrokerLeft(broker),
                 now_ms,
                 true,
@@ -261,46 +260,46 @@ impl Watch {
         if let Some((since_ms, _)) = &was_silent {
             let silent = client::words::duration(now_ms.saturating_sub(*since_ms));
             if self.layout.cluster_id.is_some() {
-                self.tell(now_ms, false, format!("Reconnected to the cluster after {silent}"));
+                self.add_event(now_ms, false, format!("Reconnected to the cluster after {silent}"));
             }
         }
         if *self.layout == layout {
             // Update the broker outages although the metadata is unchanged, because a broker can
             // restart without any metadata change.
-            self.follow_outages(now_ms);
+            self.update_outages(now_ms);
             return was_silent.is_some();
         }
         let old = std::mem::replace(&mut self.layout, Arc::new(layout));
         let new = self.layout.clone();
         if old.cluster_id.is_some() && old.cluster_id != new.cluster_id {
             *self = Self { layout: new, ..Self::default() };
-            self.tell(now_ms, false, "The cluster ID at this address has changed");
+            self.add_event(now_ms, false, "The cluster ID at this address has changed");
             return true;
         }
         self.flows.retain(|topic, _| new.topics.contains_key(topic));
         if old.cluster_id.is_none() {
             return true;
         }
-        self.compare(now_ms, &old, &new);
+        self.record_layout_changes(now_ms, &old, &new);
         // Drop the outages of decommissioned brokers.
         let known = self.brokers();
         self.outages.retain(|broker, _| known.contains(broker));
-        self.follow_outages(now_ms);
+        self.update_outages(now_ms);
         true
     }
 
     /// Records events for the differences between the old and the new metadata.
-    fn compare(&mut self, now_ms: u64, old: &Arc<Layout>, new: &Layout) {
+    fn record_layout_changes(&mut self, now_ms: u64, old: &Arc<Layout>, new: &Layout) {
         for broker in old.brokers.keys().filter(|id| !new.brokers.contains_key(id)) {
             // Temporarily restore the old metadata while recording this broker's outage, because
             // the new metadata no longer shows which partitions the broker led.
             let now = std::mem::replace(&mut self.layout, old.clone());
-            self.lose(now_ms, *broker);
+            self.record_broker_loss(now_ms, *broker);
             self.layout = now;
         }
         for broker in new.brokers.keys().filter(|id| !old.brokers.contains_key(id)) {
             if !self.outages.contains_key(broker) {
-                self.tell_polled(
+                self.add_polled_event(
                     Change::BrokerJoined(*broker),
                     now_ms,
                     false,
@@ -310,10 +309,10 @@ impl Watch {
         }
         for (name, topic) in new.topics.iter().filter(|(name, _)| !old.topics.contains_key(*name)) {
             let partitions = count(topic.partitions.len(), "partition");
-            self.tell(now_ms, false, format!("Topic {name} created with {partitions}"));
+            self.add_event(now_ms, false, format!("Topic {name} created with {partitions}"));
         }
         for name in old.topics.keys().filter(|name| !new.topics.contains_key(*name)) {
-            self.tell(now_ms, false, format!("Topic {name} deleted"));
+            self.add_event(now_ms, false, format!("Topic {name} deleted"));
         }
         // For each old leader: the number of partitions that moved, and their new leaders.
         let mut moves: BTreeMap<Option<i32>, (usize, BTreeSet<i32>)> = BTreeMap::new();
@@ -337,7 +336,7 @@ impl Watch {
         }
         if orphans > 0 {
             let have = if orphans == 1 { "has" } else { "have" };
-            self.tell_polled(
+            self.add_polled_event(
                 Change::Leaders,
                 now_ms,
                 true,
@@ -346,11 +345,11 @@ impl Watch {
         }
         for (from, (moved, to)) in moves {
             let to: Vec<i32> = to.into_iter().collect();
-            let leaders = sentence(&brokers(&to));
+            let leaders = capitalize(&brokers(&to));
 
             let partitions = count(moved, "partition");
             let from = from.map(|it| format!(" from broker {it}")).unwrap_or_default();
-            self.tell_polled(
+            self.add_polled_event(
                 Change::Leaders,
                 now_ms,
                 false,
@@ -359,14 +358,16 @@ impl Watch {
         }
     }
 
-    fn follow_outages(&mut self, now_ms: u64) {
+    fn update_outages(&mut self, now_ms: u64) {
         let serving: BTreeSet<i32> = self.layout.brokers.keys().copied().collect();
-        let serving: BTreeSet<i32> =
-            serving.into_iter().filter(|id| self.state(*id) == BrokerState::Running).collect();
+        let serving: BTreeSet<i32> = serving
+            .into_iter()
+            .filter(|id| self.broker_state(*id) == BrokerState::Running)
+            .collect();
         let (mut returns, mut news) = (Vec::new(), Vec::new());
         for outage in self.outages.values_mut().filter(|it| it.in_sync_ms.is_none()) {
             let was_back = outage.back_ms.is_some();
-            outage.see_layout(now_ms, &self.layout, serving.contains(&outage.broker));
+            outage.observe_layout(now_ms, &self.layout, serving.contains(&outage.broker));
             let (broker, away) = (outage.broker, now_ms.saturating_sub(outage.at_ms));
             if !was_back && outage.back_ms.is_some() {
                 let away = client::words::duration(away);
@@ -377,16 +378,16 @@ impl Watch {
             }
         }
         returns.into_iter().for_each(|(broker, text)| {
-            self.tell_polled(Change::BrokerJoined(broker), now_ms, false, text)
+            self.add_polled_event(Change::BrokerJoined(broker), now_ms, false, text)
         });
-        news.into_iter().for_each(|text| self.tell(now_ms, false, text));
+        news.into_iter().for_each(|text| self.add_event(now_ms, false, text));
     }
 
     /// Returns true if these end offsets show that writes have just resumed after an outage.
-    fn look_for_writes(&mut self, now_ms: u64, ends: &Ends) -> bool {
+    fn detect_resumed_writes(&mut self, now_ms: u64, ends: &EndOffsets) -> bool {
         let mut is_new = false;
         for outage in self.outages.values_mut().filter(|it| it.written_ms.is_none()) {
-            ends.iter().for_each(|(topic, ends)| outage.see_ends(now_ms, topic, ends));
+            ends.iter().for_each(|(topic, ends)| outage.observe_end_offsets(now_ms, topic, ends));
             is_new |= outage.written_ms.is_some();
         }
         is_new
@@ -394,7 +395,7 @@ impl Watch {
 
     /// Records a produce and consume rate sample from new end offsets. The first call only stores
     /// the offsets.
-    fn measure(&mut self, now_ms: u64, ends: &Ends) {
+    fn sample_rates(&mut self, now_ms: u64, ends: &EndOffsets) {
         let before_ms = self.measured_ms.replace(now_ms);
         let seconds = before_ms.map(|it| now_ms.saturating_sub(it).max(1) as f32 / 1000.0);
         let per_second = |records: u64| seconds.map_or(0.0, |it| records as f32 / it);
@@ -404,34 +405,34 @@ impl Watch {
             let came = ends.get(topic).map_or(0, |ends| flow.advance(now_ms, ends));
             written += came;
             if before_ms.is_some() {
-                flow.step(per_second(came));
+                flow.push_rate(per_second(came));
             }
         }
         if before_ms.is_none() {
             return;
         }
         let topics = self.groups.values().flat_map(|group| group.topics.values());
-        let read = topics.map(Progress::rate).sum();
+        let read = topics.map(GroupProgress::rate).sum();
         self.rates.push_back(Rates { at_ms: now_ms, written: per_second(written), read });
         if self.rates.len() > STEPS_MAX {
             self.rates.pop_front();
         }
     }
 
-    fn apply_disks(&mut self, now_ms: u64, broker: i32, disks: Disks) {
+    fn apply_disks(&mut self, now_ms: u64, broker: i32, disks: DiskUsage) {
         let growth = self.stored.get(&broker).map(|before| {
             // Measure the net growth in disk usage: bytes appended minus bytes of deleted segments.
             let grown = disks.size().saturating_sub(before.disks.size());
             grown * 1000 / now_ms.saturating_sub(before.at_ms).max(1)
         });
-        let stored = Stored { at_ms: now_ms, disks, bytes_per_s: growth.unwrap_or(0) };
+        let stored = DiskSample { at_ms: now_ms, disks, bytes_per_s: growth.unwrap_or(0) };
         self.stored.insert(broker, stored);
     }
 
-    fn apply_groups(&mut self, now_ms: u64, groups: BTreeMap<String, Committed>) {
+    fn apply_groups(&mut self, now_ms: u64, groups: BTreeMap<String, GroupCommits>) {
         let is_first = self.groups.is_empty();
         self.groups.retain(|name, _| groups.contains_key(name));
-        let nothing = Flow::default();
+        let nothing = ProduceRate::default();
         let mut news = Vec::new();
         for (name, committed) in groups {
             let group = self.groups.entry(name.clone()).or_default();
@@ -446,10 +447,10 @@ impl Watch {
             group.topics.retain(|topic, _| committed.offsets.contains_key(topic));
             for (topic, offsets) in committed.offsets {
                 let flow = self.flows.get(&topic).unwrap_or(&nothing);
-                group.topics.entry(topic).or_default().commit(now_ms, offsets, flow);
+                group.topics.entry(topic).or_default().record_commits(now_ms, offsets, flow);
             }
         }
-        news.into_iter().for_each(|text| self.tell(now_ms, false, text));
+        news.into_iter().for_each(|text| self.add_event(now_ms, false, text));
     }
 
     fn apply_status(&mut self, now_ms: u64, result: Result<Arc<Status>, String>) -> bool {
@@ -478,14 +479,14 @@ impl Watch {
         if let (Some(before), Some(mode)) = (&old.mode, &new.mode)
             && before != mode
         {
-            self.tell(now_ms, false, format!("The cluster switched from {before} to {mode}"));
+            self.add_event(now_ms, false, format!("The cluster switched from {before} to {mode}"));
         }
         match (old.controller, new.controller) {
             (Some(before), None) => {
-                self.tell(now_ms, true, format!("Controller {before} is no longer active"));
+                self.add_event(now_ms, true, format!("Controller {before} is no longer active"));
             }
             (before, Some(now)) if before != Some(now) => {
-                self.tell_polled(
+                self.add_polled_event(
                     Change::ControllerElected(now),
                     now_ms,
                     false,
@@ -517,12 +518,12 @@ mod tests {
     }
 
     #[test]
-    fn what_a_lost_broker_led_is_known_also_when_others_lead_it_already() {
-        let mut watch = Watch::default();
+    fn an_outage_includes_partitions_whose_leader_has_already_moved() {
+        let mut watch = ClusterModel::default();
         for (now_ms, news) in [(0, layout(1)), (1000, layout(2)), (1200, Observation::Gone(1))] {
             watch.apply(now_ms, news);
         }
         watch.apply(1400, layout(2));
-        assert_eq!(watch.outages[&1].sentence(), "Its partition has a new leader.");
+        assert_eq!(watch.outages[&1].summary(), "Its partition has a new leader.");
     }
 }

@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_marker_replaces_only_a_missing_server_on_loopback() {
+    fn embedding_needs_the_marker_and_an_unused_loopback_address() {
         let directory = tempfile::tempdir().unwrap();
         let marker = directory.path().join("marker");
         let server = TcpListener::bind("127.0.0.1:0").unwrap();

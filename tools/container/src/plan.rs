@@ -9,7 +9,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use config::typed::List;
-use config::{Key, Role, Setting, Settings, Source, Usage, parse_host_port, setting};
+use config::{Key, Role, Setting, Settings, Source, Support, parse_host_port, setting};
 
 use crate::quorum::InitialQuorum;
 
@@ -27,7 +27,7 @@ const ONE_REPLICA: [Setting<i32>; 3] = [
 /// Facts about the container, such as its host name and requested role, that [`plan()`] needs in
 /// addition to the server settings.
 #[derive(Clone, Debug, Default)]
-pub struct Facts {
+pub struct ContainerInfo {
     /// The role (broker or controller) given as the container's command, if any.
     pub role: Option<Role>,
     /// Whether the environment variables are those of Bitnami's Kafka image, which takes its
@@ -49,7 +49,7 @@ pub struct Plan {
     /// The servers to run, in start order.
     pub programs: Vec<Program>,
     /// How this container's servers authenticate to the rest of the cluster.
-    pub trust: Trust,
+    pub trust: ServerAuthentication,
 }
 
 /// One server process, and the settings that it gets in addition to the environment.
@@ -63,7 +63,7 @@ pub struct Program {
 
 /// How the servers of a cluster authenticate each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Trust {
+pub enum ServerAuthentication {
     /// Authentication is left to the user's settings.
     Given,
     /// The container is the whole cluster, so it generates its own secret.
@@ -82,33 +82,37 @@ struct Endpoint {
 }
 
 /// Decides which servers the container starts. Invalid settings are left for the servers to report.
-pub fn plan(settings: &Settings, facts: &Facts) -> Plan {
+pub fn plan(settings: &Settings, facts: &ContainerInfo) -> Plan {
     let container = Container::new(settings, facts);
     let roles = roles(settings, facts.role);
     let both = roles.len() == 2;
     // Assume a single-broker cluster only if the offsets topic has replication factor 1. The number
     // of controllers does not tell, because one controller may serve many brokers.
-    let single = settings.get(ONE_REPLICA[0]) == 1 || container.fills_in(ONE_REPLICA[0]);
+    let single = settings.get(ONE_REPLICA[0]) == 1 || container.defaults_to_one(ONE_REPLICA[0]);
     let expects_controllers = facts.initial_quorum == InitialQuorum::Standalone
         && settings.get(setting!("controller.quorum.bootstrap.servers")).len() > 1;
     let is_only_voter = container.voters().len() == 1 && !expects_controllers;
     let alone = both && !container.zookeeper && is_only_voter && single;
     let trust = match () {
-        () if has(settings, setting!("janus.cluster.secret.file")) => Trust::Given,
-        () if settings.get(setting!("janus.insecure")) => Trust::Given,
-        () if alone => Trust::OwnSecret,
+        () if is_set(settings, setting!("janus.cluster.secret.file")) => {
+            ServerAuthentication::Given
+        }
+        () if settings.get(setting!("janus.insecure")) => ServerAuthentication::Given,
+        () if alone => ServerAuthentication::OwnSecret,
         // Keep authentication between servers enabled if the user has secured any listener. Kafka
         // has no controller port in ZooKeeper mode, so users would not expect an unauthenticated
         // one.
-        () if container.zookeeper && container.has_secured_listener() => Trust::Given,
-        () => Trust::Anybody,
+        () if container.zookeeper && container.has_secured_listener() => {
+            ServerAuthentication::Given
+        }
+        () => ServerAuthentication::Anybody,
     };
     let program = |role| {
         let mut program = match role {
             Role::Broker => container.broker(both),
             Role::Controller => container.controller(),
         };
-        let unset = ONE_REPLICA.into_iter().filter(|key| container.fills_in(*key));
+        let unset = ONE_REPLICA.into_iter().filter(|key| container.defaults_to_one(*key));
         program.settings.extend(unset.map(|key| (key.name(), "1".to_owned())));
         program
     };
@@ -132,7 +136,7 @@ fn roles(settings: &Settings, command: Option<Role>) -> Vec<Role> {
 /// The parsed container settings, such as listeners, from which each server's settings are derived.
 struct Container<'a> {
     settings: &'a Settings,
-    facts: &'a Facts,
+    facts: &'a ContainerInfo,
     /// Whether the user configured no settings. As in Apache's image, the broker then advertises
     /// localhost.
     untouched: bool,
@@ -145,7 +149,7 @@ struct Container<'a> {
 }
 
 impl<'a> Container<'a> {
-    fn new(settings: &'a Settings, facts: &'a Facts) -> Self {
+    fn new(settings: &'a Settings, facts: &'a ContainerInfo) -> Self {
         let advertised = endpoints(settings, setting!("advertised.listeners"));
         let listeners = match settings.is_set(setting!("listeners")) || advertised.is_empty() {
             true => endpoints(settings, setting!("listeners").allow_static()),
@@ -158,16 +162,18 @@ impl<'a> Container<'a> {
         let names = settings.get(setting!("controller.listener.names"));
         let name = names.first().unwrap_or(&"CONTROLLER").to_uppercase();
         let control = listeners.iter().find(|it| it.name == name).cloned().unwrap_or_else(|| {
-            let voter =
-                voter(settings.get(setting!("controller.quorum.voters")), settings.node_id());
+            let voter = voter_address(
+                settings.get(setting!("controller.quorum.voters")),
+                settings.node_id(),
+            );
             let taken = |port: &u16| listeners.iter().any(|it| it.port == *port);
             let free = (CONTROLLER_PORT..=u16::MAX).find(|port| !taken(port));
             let port = voter.map(|(_, port)| port).or(free).unwrap_or(CONTROLLER_PORT);
             Endpoint { name, host: String::new(), port }
         });
         Self {
-            untouched: settings.effective().all(|(_, _, source)| source == Source::Override),
-            zookeeper: has(settings, setting!("zookeeper.connect")),
+            untouched: settings.loggable_entries().all(|(_, _, source)| source == Source::Override),
+            zookeeper: is_set(settings, setting!("zookeeper.connect")),
             settings,
             facts,
             listeners,
@@ -177,8 +183,8 @@ impl<'a> Container<'a> {
     }
 
     /// Whether Kafka's images would default this internal topic setting to 1.
-    fn fills_in(&self, key: Setting<i32>) -> bool {
-        let is_used = <&Key>::from(key).usage == Usage::Used;
+    fn defaults_to_one(&self, key: Setting<i32>) -> bool {
+        let is_used = <&Key>::from(key).usage == Support::Used;
         (self.untouched || self.facts.bitnami) && !self.settings.is_set(key) && is_used
     }
 
@@ -204,9 +210,9 @@ impl<'a> Container<'a> {
             setting!("controller.quorum.bootstrap.servers").into(),
             setting!("controller.quorum.voters").into(),
         ];
-        if both && !known.into_iter().any(|key| has(self.settings, key)) {
+        if both && !known.into_iter().any(|key| is_set(self.settings, key)) {
             // Bootstrap from this container's controller, which knows the other controllers.
-            let host = specific(&self.control.host).unwrap_or("127.0.0.1");
+            let host = non_wildcard_host(&self.control.host).unwrap_or("127.0.0.1");
             settings.push((known[0].name, format!("{host}:{}", self.control.port)));
         }
         let data = match self.settings.is_set(setting!("log.dirs"))
@@ -220,7 +226,8 @@ impl<'a> Container<'a> {
 
     fn controller(&self) -> Program {
         let advertised = self.advertised.iter().find(|it| it.name == self.control.name);
-        let advertised = advertised.cloned().unwrap_or_else(|| self.advertised_control());
+        let advertised =
+            advertised.cloned().unwrap_or_else(|| self.advertised_controller_endpoint());
         // Give the controller only its own listener. If it inherited the broker's listeners, it
         // would require advertised addresses for them.
         let mut settings = vec![
@@ -228,10 +235,10 @@ impl<'a> Container<'a> {
             ("listeners", self.control.to_string()),
             ("advertised.listeners", advertised.to_string()),
         ];
-        if !has(self.settings, setting!(INTER_BROKER)) {
+        if !is_set(self.settings, setting!(INTER_BROKER)) {
             // Set the inter-broker listener explicitly, because controllers probe broker liveness
             // on it. Janus would otherwise use the broker's first listener.
-            settings.push((INTER_BROKER, self.inter_broker().to_owned()));
+            settings.push((INTER_BROKER, self.inter_broker_listener().to_owned()));
         }
         let map = setting!("listener.security.protocol.map").allow_static();
         let (protocols, name) = (self.settings.get(map), &self.control.name);
@@ -241,7 +248,7 @@ impl<'a> Container<'a> {
         let voters = "controller.quorum.voters";
         let founders = self.voters().join(",");
         if !self.zookeeper
-            && !has(self.settings, setting!("controller.quorum.voters"))
+            && !is_set(self.settings, setting!("controller.quorum.voters"))
             && !founders.is_empty()
         {
             settings.push((voters, founders));
@@ -254,25 +261,25 @@ impl<'a> Container<'a> {
     }
 
     /// The name of the listener on which brokers reach each other, by Kafka's rule.
-    fn inter_broker(&self) -> &str {
+    fn inter_broker_listener(&self) -> &str {
         let name = self.settings.get(setting!(INTER_BROKER)).filter(|name| !name.is_empty());
         name.unwrap_or_else(|| self.settings.get(setting!("security.inter.broker.protocol")))
     }
 
     /// The controller's advertised endpoint: its entry in the voter list, or else a reachable host.
-    fn advertised_control(&self) -> Endpoint {
+    fn advertised_controller_endpoint(&self) -> Endpoint {
         let founders = if self.zookeeper { Vec::new() } else { self.voters() };
         let mut voters = self.settings.get(setting!("controller.quorum.voters"));
         voters.extend(founders.iter().map(String::as_str));
-        if let Some((host, port)) = voter(voters, self.settings.node_id()) {
+        if let Some((host, port)) = voter_address(voters, self.settings.node_id()) {
             return Endpoint { name: self.control.name.clone(), host, port };
         }
-        self.reachable_control()
+        self.reachable_controller_endpoint()
     }
 
     /// The controller's listener with a host that other containers can reach.
-    fn reachable_control(&self) -> Endpoint {
-        let name = self.inter_broker();
+    fn reachable_controller_endpoint(&self) -> Endpoint {
+        let name = self.inter_broker_listener();
         let broker = self.advertised.iter().find(|it| it.name.eq_ignore_ascii_case(name));
         let candidates = [Some(&self.control), broker].into_iter().flatten();
         // In ZooKeeper mode, advertise only an address of this container. Compose files for that
@@ -280,7 +287,7 @@ impl<'a> Container<'a> {
         // network.
         let is_here = self.facts.is_here.filter(|_| self.zookeeper);
         let is_reached = |host: &&str| !is_loopback(host) && is_here.is_none_or(|it| it(host));
-        let host = candidates.filter_map(|it| specific(&it.host)).find(is_reached);
+        let host = candidates.filter_map(|it| non_wildcard_host(&it.host)).find(is_reached);
         let address = self.facts.address.as_deref().filter(|_| self.zookeeper);
         let host = host.or(address).unwrap_or(&self.facts.host_name).to_owned();
         Endpoint { host, ..self.control.clone() }
@@ -306,7 +313,8 @@ impl<'a> Container<'a> {
             (_, [only]) => vec![format!("{id}@{only}")],
             (InitialQuorum::Standalone, _) => {
                 let advertised = self.advertised.iter().find(|it| it.name == self.control.name);
-                let own = advertised.cloned().unwrap_or_else(|| self.reachable_control());
+                let own =
+                    advertised.cloned().unwrap_or_else(|| self.reachable_controller_endpoint());
                 vec![format!("{id}@{}", own.address())]
             }
             // Return no voters, because their node IDs cannot be derived from the bootstrap
@@ -317,7 +325,7 @@ impl<'a> Container<'a> {
 }
 
 /// The host and port of voter `id` in a list of `ID@HOST:PORT` entries.
-fn voter(voters: Vec<&str>, id: i32) -> Option<(String, u16)> {
+fn voter_address(voters: Vec<&str>, id: i32) -> Option<(String, u16)> {
     let id = id.to_string();
     let mine = voters.into_iter().filter_map(|it| it.split_once('@')).find(|it| it.0.trim() == id);
     parse_host_port(mine?.1).map(|(host, port)| (host.to_owned(), port))
@@ -336,12 +344,11 @@ fn join(endpoints: &[Endpoint]) -> String {
     endpoints.iter().map(Endpoint::to_string).collect::<Vec<_>>().join(",")
 }
 
-fn has(settings: &Settings, key: impl Into<&'static Key>) -> bool {
+fn is_set(settings: &Settings, key: impl Into<&'static Key>) -> bool {
     settings.text(key).is_some_and(|value| !value.is_empty())
 }
 
-/// Returns `host` unless it is a wildcard for all interfaces.
-fn specific(host: &str) -> Option<&str> {
+fn non_wildcard_host(host: &str) -> Option<&str> {
     (!["", "0.0.0.0", "::"].contains(&host)).then_some(host)
 }
 

@@ -32,7 +32,7 @@ pub async fn run(mut controller: Command, mut broker: Command) -> Result<u8> {
         status = broker.wait() => Some(status?),
     };
     let broker = match tokio::time::timeout(SHUTDOWN_TIMEOUT, stop(&mut broker)).await {
-        Ok(status) => code(status?),
+        Ok(status) => exit_code(status?),
         Err(_) => {
             eprintln!(
                 "janus-server: controlled shutdown timed out; killing the broker, which will \
@@ -42,10 +42,10 @@ pub async fn run(mut controller: Command, mut broker: Command) -> Result<u8> {
             0
         }
     };
-    let controller = code(stop(&mut controller).await?);
+    let controller = exit_code(stop(&mut controller).await?);
     // If one server failed, return its exit status, because the other server was only stopped as a
     // result.
-    Ok(failed.map_or(broker.max(controller), code))
+    Ok(failed.map_or(broker.max(controller), exit_code))
 }
 
 async fn stop(child: &mut Child) -> Result<ExitStatus> {
@@ -57,7 +57,7 @@ async fn stop(child: &mut Child) -> Result<ExitStatus> {
 }
 
 /// The exit code by shell convention: 128 plus the signal number if a signal killed the process.
-fn code(status: ExitStatus) -> u8 {
+fn exit_code(status: ExitStatus) -> u8 {
     let signal = status.signal().map(|signal| 128 + signal);
     status.code().or(signal).and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX)
 }
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_one_that_ends_by_itself_says_how() {
+    async fn the_first_server_to_exit_determines_the_exit_code() {
         let endless = "trap 'exit 9' TERM; while :; do sleep 0.01; done";
         assert_eq!(run(shell(endless), shell("exit 3")).await.unwrap(), 3);
         assert_eq!(run(shell("kill -KILL $$"), shell(endless)).await.unwrap(), 137);

@@ -21,7 +21,7 @@ const PLACES: [(&str, &str); 5] = [
 ];
 
 /// Chooses the default data directory from `mounts`, the contents of `/proc/self/mountinfo`.
-pub fn data_folder(mounts: &str) -> PathBuf {
+pub fn data_directory(mounts: &str) -> PathBuf {
     let mounted = |place: &str| mounts.lines().any(|line| line.split(' ').nth(4) == Some(place));
     let found = PLACES.iter().find(|(mount, _)| mounted(mount));
     found.unwrap_or(&PLACES[PLACES.len() - 1]).1.into()
@@ -38,7 +38,7 @@ pub fn prepare(
     node_id: i32,
     add_scram: &[String],
 ) -> Result<PathBuf> {
-    directory::refuse_kafka(base)?;
+    directory::reject_kraft_directory(base)?;
     let meta = base.join("meta.properties");
     let text = match fs::read_to_string(&meta) {
         Ok(text) => text,
@@ -140,27 +140,27 @@ mod tests {
     }
 
     #[test]
-    fn data_goes_where_somebody_mounted_a_volume() {
+    fn the_data_directory_is_the_mounted_volume() {
         let line = |place: &str| format!("81 54 0:42 / {place} rw,relatime - ext4 /dev/vda rw\n");
         let ours = line("/") + &line("/var/lib/janus");
-        assert_eq!(data_folder(&ours), Path::new("/var/lib/janus"));
+        assert_eq!(data_directory(&ours), Path::new("/var/lib/janus"));
         assert_eq!(
-            data_folder(&(ours.clone() + &line("/var/lib/kafka/data"))),
+            data_directory(&(ours.clone() + &line("/var/lib/kafka/data"))),
             Path::new("/var/lib/kafka/data")
         );
         assert_eq!(
-            data_folder(&(ours.clone() + &line("/bitnami"))),
+            data_directory(&(ours.clone() + &line("/bitnami"))),
             Path::new("/bitnami/kafka/data")
         );
         assert_eq!(
-            data_folder(&(ours.clone() + &line("/bitnami/kafka/data"))),
+            data_directory(&(ours.clone() + &line("/bitnami/kafka/data"))),
             Path::new("/bitnami/kafka/data")
         );
-        assert_eq!(data_folder(""), Path::new("/var/lib/janus"));
+        assert_eq!(data_directory(""), Path::new("/var/lib/janus"));
     }
 
     #[test]
-    fn each_program_has_a_folder_and_finds_it_again() {
+    fn each_role_keeps_its_own_directory_across_restarts() {
         let volume = tempfile::tempdir().unwrap();
         let base = volume.path();
         for _ in 0..2 {
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_of_one_program_stays_as_it_was() {
+    fn a_single_role_volume_keeps_its_layout() {
         let volume = tempfile::tempdir().unwrap();
         directory::format(volume.path(), cluster(), 1, Uuid::new_v4()).unwrap();
         let found = prepare(volume.path(), Role::Broker, false, cluster(), 1, &[]).unwrap();
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn volumes_of_kafka_are_refused_by_name() {
+    fn a_kafka_volume_is_rejected_with_its_mode() {
         let volume = tempfile::tempdir().unwrap();
         fs::write(volume.path().join("meta.properties"), "version=0\nbroker.id=1\n").unwrap();
         let error = prepare(volume.path(), Role::Broker, true, cluster(), 1, &[]).unwrap_err();

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use config::{Role, Server, Settings, setting};
-use container::plan::{Facts, Plan, Trust, plan};
+use config::{Role, ServerConfig, Settings, setting};
+use container::plan::{ContainerInfo, Plan, ServerAuthentication, plan};
 use container::quorum::{FORMAT_ARGUMENTS, InitialQuorum};
 use serde_yaml_ng::Value;
 
@@ -58,20 +58,20 @@ fn variables_of(environment: &Value) -> Variables {
     lines.chain(pairs.map(|(name, value)| (text(name), text(value)))).collect()
 }
 
-fn facts(variables: &Variables) -> Facts {
+fn container_info(variables: &Variables) -> ContainerInfo {
     let format_arguments = variables.get(FORMAT_ARGUMENTS).map_or("", String::as_str);
-    Facts {
+    ContainerInfo {
         initial_quorum: InitialQuorum::parse("", format_arguments).unwrap().0,
         bitnami: variables.keys().any(|name| name.starts_with("KAFKA_CFG_")),
         host_name: "container".into(),
         data: PathBuf::from("/data"),
-        ..Facts::default()
+        ..ContainerInfo::default()
     }
 }
 
 /// Returns which servers a container starts for these environment variables, and each server's
 /// parsed config.
-fn start(mut variables: Variables) -> (Plan, Vec<Server>) {
+fn start(mut variables: Variables) -> (Plan, Vec<ServerConfig>) {
     let secret = tempfile::NamedTempFile::new().unwrap();
     if let Some(path) = variables.get_mut("KAFKA_JANUS_CLUSTER_SECRET_FILE") {
         *path = secret.path().display().to_string();
@@ -79,14 +79,14 @@ fn start(mut variables: Variables) -> (Plan, Vec<Server>) {
     let number = if variables.is_empty() { vec!["node.id=1".to_owned()] } else { Vec::new() };
     let file = &docker_file("server.properties");
     let settings = Settings::load(file, &number, variables.clone().into_iter()).unwrap();
-    let plan = plan(&settings, &facts(&variables));
+    let plan = plan(&settings, &container_info(&variables));
     let read = plan.programs.iter().map(|program| {
         let mut overrides = number.clone();
         overrides.extend(program.settings.iter().map(|(key, value)| format!("{key}={value}")));
-        if plan.trust != Trust::Given {
+        if plan.trust != ServerAuthentication::Given {
             overrides.push("janus.insecure=true".to_owned());
         }
-        Server::load(program.role, file, &overrides, variables.clone().into_iter())
+        ServerConfig::load(program.role, file, &overrides, variables.clone().into_iter())
             .unwrap_or_else(|error| panic!("{error}"))
     });
     let read = read.collect();
@@ -94,7 +94,7 @@ fn start(mut variables: Variables) -> (Plan, Vec<Server>) {
 }
 
 #[test]
-fn our_own_files_set_only_what_has_an_effect() {
+fn the_bundled_compose_files_have_no_ignored_settings() {
     for files in [&["compose.yaml"][..], &["compose.yaml", "zookeeper.yaml"]] {
         let services = services(files);
         assert_eq!(services.len(), 6, "three brokers and three controllers");
@@ -102,7 +102,7 @@ fn our_own_files_set_only_what_has_an_effect() {
             let (plan, servers) = start(variables);
             let [program] = &plan.programs[..] else { panic!("{name}: {plan:?}") };
             let role = if name.starts_with("broker") { Role::Broker } else { Role::Controller };
-            assert_eq!((program.role, plan.trust), (role, Trust::Given), "{name}");
+            assert_eq!((program.role, plan.trust), (role, ServerAuthentication::Given), "{name}");
             let settings = &servers[0].settings;
             assert!(settings.warnings().is_empty(), "{name}: {:?}", settings.warnings());
             assert!(name.ends_with(&format!("-{}", settings.node_id())), "{name}");
@@ -120,7 +120,7 @@ fn a_file_for_bitnamis_image_starts_both_programs() {
     assert_eq!(services.len(), 3);
     for (name, variables) in services {
         let (plan, servers) = start(variables);
-        assert_eq!(plan.trust, Trust::Anybody);
+        assert_eq!(plan.trust, ServerAuthentication::Anybody);
         let [controller, broker] = &servers[..] else { panic!("{name}: {plan:?}") };
         let listener = &controller.listeners.listeners[0];
         assert_eq!((listener.advertised_host.as_str(), listener.advertised_port), (&*name, 9093));
@@ -132,16 +132,16 @@ fn a_file_for_bitnamis_image_starts_both_programs() {
 }
 
 #[test]
-fn a_file_for_apaches_image_starts_a_server_that_is_alone() {
+fn a_file_for_apaches_image_starts_a_single_node_cluster() {
     let (_, variables) = services(&["examples/apache.yaml"]).pop_first().unwrap();
     let (plan, servers) = start(variables);
-    assert_eq!((plan.trust, servers.len()), (Trust::OwnSecret, 2));
+    assert_eq!((plan.trust, servers.len()), (ServerAuthentication::OwnSecret, 2));
     assert_eq!(plan.programs[1].data, [Path::new("/var/lib/kafka/data")]);
     assert_eq!(servers[0].listeners.listeners[0].advertised_host, "broker");
 }
 
 #[test]
-fn brokers_on_zookeeper_bring_their_controllers_and_find_them() {
+fn in_zookeeper_mode_each_broker_starts_and_uses_a_local_controller() {
     let services = services(&["examples/confluent-zookeeper.yaml"]);
     assert_eq!(services.len(), 3);
     for (name, variables) in services {
@@ -159,9 +159,9 @@ fn brokers_on_zookeeper_bring_their_controllers_and_find_them() {
 }
 
 #[test]
-fn without_any_variable_there_is_a_server_for_this_machine() {
+fn without_variables_a_single_node_advertises_localhost() {
     let (plan, servers) = start(Variables::new());
-    assert_eq!(plan.trust, Trust::OwnSecret);
+    assert_eq!(plan.trust, ServerAuthentication::OwnSecret);
     let listener = &servers[1].listeners.listeners[0];
     assert_eq!((&*listener.advertised_host, listener.advertised_port), ("localhost", 9092));
     assert_eq!(servers[1].settings.get(setting!("offsets.topic.replication.factor")), 1);
@@ -174,7 +174,7 @@ fn variables<const N: usize>(variables: [(&str, &str); N]) -> Variables {
 /// Most KRaft compose files bind the client listener to every interface. The controller must not
 /// inherit that listener, which only the broker advertises.
 #[test]
-fn clients_listeners_on_every_interface_are_none_of_the_controllers() {
+fn the_controller_does_not_inherit_wildcard_client_listeners() {
     let (plan, servers) = start(variables([
         ("KAFKA_NODE_ID", "1"),
         ("KAFKA_PROCESS_ROLES", "broker,controller"),
@@ -188,13 +188,13 @@ fn clients_listeners_on_every_interface_are_none_of_the_controllers() {
     assert_eq!(servers[0].listeners.listeners.len(), 1);
     // Expect no generated cluster secret. The internal topics have three replicas, so the cluster
     // must include brokers in other containers.
-    assert_eq!(plan.trust, Trust::Anybody);
+    assert_eq!(plan.trust, ServerAuthentication::Anybody);
 }
 
 /// In ZooKeeper mode the controller must advertise its container's address, because its port is not
 /// published on the Docker host.
 #[test]
-fn a_controller_on_zookeeper_is_reached_at_its_container() {
+fn in_zookeeper_mode_a_controller_advertises_its_container_address() {
     let variables = variables([
         ("KAFKA_BROKER_ID", "1"),
         ("KAFKA_ZOOKEEPER_CONNECT", "zookeeper:2181"),
@@ -204,7 +204,7 @@ fn a_controller_on_zookeeper_is_reached_at_its_container() {
     let settings = Settings::load(file, &[], variables.clone().into_iter()).unwrap();
     let advertised = |is_here: fn(&str) -> bool| {
         let address = Some("172.18.0.3".to_owned());
-        let facts = Facts { address, is_here: Some(is_here), ..facts(&variables) };
+        let facts = ContainerInfo { address, is_here: Some(is_here), ..container_info(&variables) };
         let controller = plan(&settings, &facts).programs.remove(0);
         controller.settings.into_iter().find(|it| it.0 == "advertised.listeners").unwrap().1
     };
@@ -213,7 +213,7 @@ fn a_controller_on_zookeeper_is_reached_at_its_container() {
 }
 
 #[test]
-fn a_controllers_port_is_one_that_nobody_has() {
+fn the_controller_gets_a_port_that_no_listener_uses() {
     let (_, servers) = start(variables([
         ("KAFKA_CFG_BROKER_ID", "1"),
         ("KAFKA_CFG_ZOOKEEPER_CONNECT", "zookeeper:2181"),
@@ -227,13 +227,14 @@ fn a_controllers_port_is_one_that_nobody_has() {
 }
 
 #[test]
-fn a_secured_broker_on_zookeeper_gets_no_open_controller() {
-    for (listener, trust) in
-        [("PLAINTEXT://a:9092", Trust::Anybody), ("SASL_SSL://a:9092", Trust::Given)]
-    {
+fn a_secured_broker_on_zookeeper_gets_no_unauthenticated_controller() {
+    for (listener, trust) in [
+        ("PLAINTEXT://a:9092", ServerAuthentication::Anybody),
+        ("SASL_SSL://a:9092", ServerAuthentication::Given),
+    ] {
         let text = format!("node.id=1\nzookeeper.connect=z:2181\nadvertised.listeners={listener}");
         let settings = Settings::from_text(&text, "test", &[]).unwrap();
-        assert_eq!(plan(&settings, &Facts::default()).trust, trust);
+        assert_eq!(plan(&settings, &ContainerInfo::default()).trust, trust);
     }
 }
 
@@ -247,7 +248,11 @@ fn the_format_arguments_choose_the_initial_voters() {
             variables.insert("KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR".into(), "1".into());
         }
         let (plan, servers) = start(variables);
-        assert_eq!(plan.trust, Trust::Anybody, "other controllers must be able to join");
+        assert_eq!(
+            plan.trust,
+            ServerAuthentication::Anybody,
+            "other controllers must be able to join"
+        );
         servers[0].settings.get(setting!("controller.quorum.voters")).join(",")
     };
     assert_eq!(voters("", ""), "1@kafka-1:9093,2@kafka-2:9093,3@kafka-3:9093");

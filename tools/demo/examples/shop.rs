@@ -7,7 +7,7 @@
 use std::path::Path;
 
 use anyhow::{Context, ensure};
-use demo::{FaultAction, Options, Screen, input, run};
+use demo::{FaultAction, Options, ProgressPrinter, input, run};
 use tokio::process::Command;
 
 #[tokio::main]
@@ -19,7 +19,7 @@ async fn main() -> anyhow::Result<()> {
     let seconds = what.parse().ok();
     let input = match seconds {
         Some(_) => None,
-        None => Some(input::inspect(Path::new(what), input::Hints::default())?),
+        None => Some(input::inspect(Path::new(what), input::FormatHints::default())?),
     };
     let faults = faults.iter().map(|fault| fault_action(fault)).collect::<anyhow::Result<_>>()?;
     let options = Options {
@@ -38,8 +38,8 @@ async fn main() -> anyhow::Result<()> {
         }),
         on_snapshot: None,
     };
-    let mut screen = Screen::new(std::io::stderr(), None);
-    let report = run(options, faults, |moment| screen.show(moment)).await?;
+    let mut screen = ProgressPrinter::new(std::io::stderr(), None);
+    let report = run(options, faults, |event| screen.show(event)).await?;
     println!("{}", serde_json::to_string_pretty(&report)?);
     eprintln!("\n{report}");
     Ok(())

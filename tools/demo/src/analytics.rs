@@ -7,7 +7,7 @@ use std::collections::{HashMap, VecDeque};
 
 use serde::Serialize;
 
-use crate::counting::Counter;
+use crate::counting::BoundedCounter;
 use crate::event::{Action, Event};
 
 /// A cart without a purchase counts as abandoned after half an hour of event time.
@@ -34,7 +34,7 @@ pub struct Analytics {
     /// pairs.
     recent: VecDeque<(u64, f64)>,
     first_second: Option<u64>,
-    units: Counter<String>,
+    units: BoundedCounter<String>,
     product_revenue: HashMap<String, f64>,
     hours: [u64; 24],
     visits: HashMap<u64, Visit>,
@@ -118,7 +118,7 @@ impl Analytics {
             revenue: 0.0,
             recent: VecDeque::new(),
             first_second: None,
-            units: Counter::new(PRODUCTS_MAX),
+            units: BoundedCounter::new(PRODUCTS_MAX),
             product_revenue: HashMap::new(),
             hours: [0; 24],
             visits: HashMap::new(),
@@ -138,7 +138,7 @@ impl Analytics {
                 self.transactions += 1;
                 self.revenue += amount;
                 self.hours[(event.time_ms.div_euclid(3_600_000)).rem_euclid(24) as usize] += 1;
-                self.earn(*amount, arrival_second);
+                self.add_recent_revenue(*amount, arrival_second);
                 for item in items.iter().filter(|item| !item.product.is_empty()) {
                     let units = item.quantity.max(0.0).round() as u64;
                     self.units.add(item.product.clone(), units.max(1));
@@ -152,11 +152,11 @@ impl Analytics {
             }
         }
         if let Some(session) = event.session {
-            self.visit(session, event);
+            self.update_visit(session, event);
         }
     }
 
-    fn earn(&mut self, amount: f64, second: u64) {
+    fn add_recent_revenue(&mut self, amount: f64, second: u64) {
         match self.recent.back_mut() {
             Some((last, sum)) if *last >= second => *sum += amount,
             _ => self.recent.push_back((second, amount)),
@@ -166,7 +166,7 @@ impl Analytics {
         }
     }
 
-    fn visit(&mut self, session: u64, event: &Event) {
+    fn update_visit(&mut self, session: u64, event: &Event) {
         let visit = self.visits.entry(session).or_default();
         visit.last_ms = visit.last_ms.max(event.time_ms);
         match &event.action {
@@ -178,13 +178,13 @@ impl Analytics {
             Action::Transaction { .. } => visit.bought = true,
         }
         if self.visits.len() > VISITS_MAX {
-            self.settle_oldest();
+            self.evict_oldest_visits();
         }
     }
 
     /// Evicts the older half of the tracked shop visits to bound memory, after adding them to the
     /// conversion funnel totals.
-    fn settle_oldest(&mut self) {
+    fn evict_oldest_visits(&mut self) {
         let mut times: Vec<i64> = self.visits.values().map(|visit| visit.last_ms).collect();
         let (_, median, _) = times.select_nth_unstable(VISITS_MAX / 2);
         let limit_ms = *median;
@@ -192,7 +192,7 @@ impl Analytics {
         self.visits.retain(|_, visit| {
             let stays = visit.last_ms > limit_ms;
             if !stays {
-                settled.count(visit, i64::MAX);
+                settled.add_visit(visit, i64::MAX);
             }
             stays
         });
@@ -208,8 +208,7 @@ impl Analytics {
         sum * 60.0 / span as f64
     }
 
-    /// Events seen so far.
-    pub fn events(&self) -> u64 {
+    pub fn event_count(&self) -> u64 {
         self.clicks + self.cart_additions + self.transactions
     }
 
@@ -222,14 +221,14 @@ impl Analytics {
     pub fn funnel(&self) -> Funnel {
         let mut funnel = self.settled;
         for visit in self.visits.values() {
-            funnel.count(visit, self.latest_ms);
+            funnel.add_visit(visit, self.latest_ms);
         }
         funnel
     }
 
     /// The fraction of filled carts that were abandoned. Carts that may still be purchased are not
     /// counted.
-    pub fn abandonment(&self) -> Option<f64> {
+    pub fn cart_abandonment_rate(&self) -> Option<f64> {
         let funnel = self.funnel();
         let decided = funnel.with_cart - funnel.open_carts;
         (decided > 0).then(|| funnel.abandoned_carts as f64 / decided as f64)
@@ -244,25 +243,29 @@ impl Analytics {
             .map(|(product, revenue)| ProductSales {
                 product: product.clone(),
                 units: self.units.get(product.as_str()),
-                revenue: cents(*revenue),
+                revenue: round_to_cents(*revenue),
             })
             .collect();
         sales.sort_by(|a, b| b.revenue.total_cmp(&a.revenue).then(a.product.cmp(&b.product)));
         sales.truncate(TOP_PRODUCTS);
         let funnel = self.funnel();
         AnalyticsReport {
-            events: self.events(),
-            events_per_second: (self.events() as f64 / seconds * 10.0).round() / 10.0,
+            events: self.event_count(),
+            events_per_second: (self.event_count() as f64 / seconds * 10.0).round() / 10.0,
             clicks: self.clicks,
             cart_additions: self.cart_additions,
             transactions: self.transactions,
-            revenue: cents(self.revenue),
-            revenue_per_minute: cents(self.revenue * 60.0 / seconds),
-            average_purchase: cents(self.revenue / self.transactions.max(1) as f64),
+            revenue: round_to_cents(self.revenue),
+            revenue_per_minute: round_to_cents(self.revenue * 60.0 / seconds),
+            average_purchase: round_to_cents(self.revenue / self.transactions.max(1) as f64),
             top_products: sales,
-            funnel: (funnel.visits > 0)
-                .then_some(Funnel { abandoned_value: cents(funnel.abandoned_value), ..funnel }),
-            abandonment: self.abandonment().map(|share| (share * 1000.0).round() / 1000.0),
+            funnel: (funnel.visits > 0).then_some(Funnel {
+                abandoned_value: round_to_cents(funnel.abandoned_value),
+                ..funnel
+            }),
+            abandonment: self
+                .cart_abandonment_rate()
+                .map(|share| (share * 1000.0).round() / 1000.0),
             busiest_hour: (self.transactions > 0)
                 .then(|| (0..24).max_by_key(|hour| self.hours[*hour]))
                 .flatten(),
@@ -277,7 +280,7 @@ impl Default for Analytics {
 }
 
 impl Funnel {
-    fn count(&mut self, visit: &Visit, now_ms: i64) {
+    fn add_visit(&mut self, visit: &Visit, now_ms: i64) {
         self.visits += 1;
         self.with_click += u64::from(visit.clicked);
         self.with_cart += u64::from(visit.filled_cart);
@@ -293,8 +296,7 @@ impl Funnel {
     }
 }
 
-/// Rounds an amount to cents.
-pub(crate) fn cents(amount: f64) -> f64 {
+pub(crate) fn round_to_cents(amount: f64) -> f64 {
     (amount * 100.0).round() / 100.0
 }
 
@@ -323,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn carts_are_abandoned_whatever_the_order_of_arrival() {
+    fn abandoned_carts_are_counted_regardless_of_event_order() {
         let click = || Action::Click { product: "x".into() };
         let mut events = [
             event(1, 0, click()),
@@ -342,7 +344,7 @@ mod tests {
             assert_eq!((funnel.visits, funnel.with_cart, funnel.with_purchase), (3, 3, 1));
             assert_eq!((funnel.abandoned_carts, funnel.open_carts), (1, 1));
             assert_eq!(funnel.abandoned_value, 10.0);
-            assert_eq!(analytics.abandonment(), Some(0.5));
+            assert_eq!(analytics.cart_abandonment_rate(), Some(0.5));
         }
     }
 
@@ -360,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_bounded_and_settled_visits_still_count() {
+    fn memory_is_bounded_and_evicted_visits_still_count() {
         let mut analytics = Analytics::new();
         let visits = VISITS_MAX as u64 * 2;
         for session in 0..visits {

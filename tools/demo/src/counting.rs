@@ -8,17 +8,17 @@ use std::hash::Hash;
 
 /// Counts keys, and evicts the rarest when it is full.
 #[derive(Debug, Clone)]
-pub(crate) struct Counter<K> {
+pub(crate) struct BoundedCounter<K> {
     counts: HashMap<K, u64>,
     keys_max: usize,
     floor: u64,
 }
 
-impl<K: Hash + Eq> Counter<K> {
+impl<K: Hash + Eq> BoundedCounter<K> {
     /// Keeps at most `keys_max` keys. Panics if that is zero.
-    pub(crate) fn new(keys_max: usize) -> Counter<K> {
+    pub(crate) fn new(keys_max: usize) -> BoundedCounter<K> {
         assert!(keys_max > 0);
-        Counter { counts: HashMap::new(), keys_max, floor: 0 }
+        BoundedCounter { counts: HashMap::new(), keys_max, floor: 0 }
     }
 
     /// Adds to the count of a key.
@@ -49,7 +49,7 @@ impl<K: Hash + Eq> Counter<K> {
     }
 
     /// An upper bound on how much any key's count is too low because of evictions.
-    pub(crate) fn floor(&self) -> u64 {
+    pub(crate) fn max_undercount(&self) -> u64 {
         self.floor
     }
 }
@@ -60,23 +60,23 @@ mod tests {
 
     #[test]
     fn the_undercount_is_bounded_for_a_key_that_is_evicted_repeatedly() {
-        let mut counter = Counter::new(2);
+        let mut counter = BoundedCounter::new(2);
         (0..30).for_each(|round| counter.add(round % 3, 1));
-        assert!(counter.get(&0) + counter.floor() >= 10);
+        assert!(counter.get(&0) + counter.max_undercount() >= 10);
     }
 
     #[test]
-    fn the_frequent_survive_and_memory_stays_bounded() {
-        let mut counter = Counter::new(100);
+    fn frequent_keys_survive_eviction_and_memory_stays_bounded() {
+        let mut counter = BoundedCounter::new(100);
         for round in 0..10_000_u64 {
             counter.add(round % 5, 1);
             counter.add(1_000 + round, 1);
             assert!(counter.iter().count() <= 100);
         }
         for frequent in 0..5 {
-            assert!(counter.get(&frequent) + counter.floor() >= 2000);
+            assert!(counter.get(&frequent) + counter.max_undercount() >= 2000);
             assert!(counter.get(&frequent) > 1000);
         }
-        assert!(counter.floor() > 0);
+        assert!(counter.max_undercount() > 0);
     }
 }

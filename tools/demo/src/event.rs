@@ -102,7 +102,7 @@ impl Event {
 
 /// A record value: an event with its unique ID.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Published {
+pub struct PublishedEvent {
     /// The ID of the demo run that produced the event.
     pub run: String,
     /// The sequence number within the run.
@@ -116,8 +116,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_is_flat_json_and_comes_back() {
-        let published = Published {
+    fn a_record_round_trips_as_flat_json() {
+        let published = PublishedEvent {
             run: "a1".into(),
             sequence: 7,
             event: Event {
@@ -137,7 +137,7 @@ mod tests {
             text,
             r#"{"run":"a1","sequence":7,"time_ms":1000,"customer":"c-1","country":"BR","type":"transaction","items":[{"product":"mug","quantity":2.0,"price":1.5}],"amount":3.0}"#
         );
-        assert_eq!(serde_json::from_str::<Published>(&text).unwrap(), published);
+        assert_eq!(serde_json::from_str::<PublishedEvent>(&text).unwrap(), published);
         assert_eq!(published.event.topic().name(), "transacoes_concluidas");
         assert_eq!(Topic::from_name("cliques_do_site"), Some(Topic::Clicks));
     }

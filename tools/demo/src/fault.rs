@@ -57,7 +57,7 @@ pub(crate) async fn run_faults(
     opened_us: u64,
     gaps: SharedGaps,
     stop: Arc<AtomicBool>,
-    news: mpsc::Sender<FaultEvent>,
+    fault_events: mpsc::Sender<FaultEvent>,
 ) -> Vec<FaultOutcome> {
     faults.sort_by(|a, b| a.at_second.total_cmp(&b.at_second));
     let mut outcomes = Vec::new();
@@ -79,12 +79,12 @@ pub(crate) async fn run_faults(
         }
         let now_us = clock.now_us();
         let at_second = (now_us - opened_us) as f64 / 1e6;
-        lock(&gaps).mark(&fault.name, now_us);
+        lock(&gaps).start_phase(&fault.name, now_us);
         // Ignore a closed progress channel: the fault must still be injected.
-        let _ = news.send(FaultEvent::Begins { name: fault.name.clone(), at_second }).await;
+        let _ = fault_events.send(FaultEvent::Begins { name: fault.name.clone(), at_second }).await;
         let result = (fault.run)().await.map_err(|error| format!("{error:#}"));
         let outcome = FaultOutcome { name: fault.name, at_second, begun: true, result };
-        let _ = news.send(FaultEvent::Ends(outcome.clone())).await;
+        let _ = fault_events.send(FaultEvent::Ends(outcome.clone())).await;
         outcomes.push(outcome);
     }
     outcomes

@@ -1,6 +1,6 @@
 //! Detects fraud by comparing each purchase with the customer's earlier purchases.
 //!
-//! Each fraud signal (`Trace`) adds to a purchase's score, and a purchase that scores above a
+//! Each fraud signal (`FraudSignal`) adds to a purchase's score, and a purchase that scores above a
 //! threshold is flagged. The weights and the threshold are heuristics based on typical fraud
 //! patterns. They were not fitted to the generated data's fraud labels, which the detector never
 //! receives. Flagged purchases do not update the customer's profile.
@@ -37,19 +37,17 @@ const SHOP_ACQUAINTED: u32 = 30;
 
 const THRESHOLD: f64 = 2.5;
 
-/// The resolution of the event timestamps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Times {
+pub enum TimeResolution {
     /// Timestamps are precise to the minute or better.
     Exact,
     /// Dates only, which disables the signals that need the time of day.
     DaysOnly,
 }
 
-/// A fraud signal in a purchase.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Trace {
+pub enum FraudSignal {
     /// The amount is far above the customer's usual spending.
     LargeAmount,
     /// The customer never used this device.
@@ -72,24 +70,24 @@ pub struct Alert {
     /// The purchase's fraud score. The threshold for flagging a purchase is 2.5.
     pub score: f64,
     /// The signals that contributed to the score.
-    pub traces: Vec<Trace>,
+    pub traces: Vec<FraudSignal>,
 }
 
 /// The state of the detector.
 #[derive(Debug)]
 pub struct Detector {
-    times: Times,
-    customers: HashMap<String, Habits>,
+    times: TimeResolution,
+    customers: HashMap<String, CustomerProfile>,
     /// Statistics of the purchase amounts of all customers.
-    shop: Amounts,
+    shop: AmountStats,
     seen: u64,
     flagged: u64,
-    traces: BTreeMap<Trace, u64>,
+    traces: BTreeMap<FraudSignal, u64>,
 }
 
 #[derive(Debug, Default)]
-struct Habits {
-    amounts: Amounts,
+struct CustomerProfile {
+    amounts: AmountStats,
     night_purchases: u32,
     devices: Vec<String>,
     countries: Vec<String>,
@@ -100,13 +98,13 @@ struct Habits {
 /// The running mean and variance of the logarithms of purchase amounts, computed with Welford's
 /// algorithm.
 #[derive(Debug, Clone, Copy, Default)]
-struct Amounts {
+struct AmountStats {
     count: u32,
     mean: f64,
     squares: f64,
 }
 
-impl Amounts {
+impl AmountStats {
     fn add(&mut self, logarithm: f64) {
         self.count += 1;
         let before = logarithm - self.mean;
@@ -116,7 +114,7 @@ impl Amounts {
 
     /// Estimates the mean and standard deviation of a customer's log purchase amounts. The fewer
     /// purchases the customer has made, the more weight the shop-wide statistics `shop` get.
-    fn habit(&self, shop: &Amounts) -> (f64, f64) {
+    fn estimate_mean_and_std_dev(&self, shop: &AmountStats) -> (f64, f64) {
         let own = f64::from(self.count);
         let weight = own + PRIOR_PURCHASES;
         let mean = (own * self.mean + PRIOR_PURCHASES * shop.mean) / weight;
@@ -128,11 +126,11 @@ impl Amounts {
 
 impl Detector {
     /// Creates a detector without any history.
-    pub fn new(times: Times) -> Detector {
+    pub fn new(times: TimeResolution) -> Detector {
         Detector {
             times,
             customers: HashMap::new(),
-            shop: Amounts::default(),
+            shop: AmountStats::default(),
             seen: 0,
             flagged: 0,
             traces: BTreeMap::new(),
@@ -144,7 +142,7 @@ impl Detector {
         let Action::Transaction { amount, .. } = event.action else { return None };
         self.seen += 1;
         if !self.customers.contains_key(&event.customer) && self.customers.len() >= CUSTOMERS_MAX {
-            self.forget_the_oldest();
+            self.evict_oldest_customers();
         }
         let habits = self.customers.entry(event.customer.clone()).or_default();
         habits.last_seen = self.seen;
@@ -168,22 +166,20 @@ impl Detector {
         Some(Alert { customer: event.customer.clone(), amount, score, traces })
     }
 
-    /// Purchases flagged so far.
-    pub fn flagged(&self) -> u64 {
+    pub fn purchases_flagged(&self) -> u64 {
         self.flagged
     }
 
-    /// The number of purchases checked for fraud so far, flagged or not.
-    pub fn judged(&self) -> u64 {
+    pub fn purchases_checked(&self) -> u64 {
         self.seen
     }
 
     /// For each fraud signal, the number of flagged purchases that showed it.
-    pub fn traces(&self) -> &BTreeMap<Trace, u64> {
+    pub fn signal_counts(&self) -> &BTreeMap<FraudSignal, u64> {
         &self.traces
     }
 
-    fn forget_the_oldest(&mut self) {
+    fn evict_oldest_customers(&mut self) {
         let mut ages: Vec<u64> = self.customers.values().map(|habits| habits.last_seen).collect();
         let middle = ages.len() / 2;
         let (_, median, _) = ages.select_nth_unstable(middle);
@@ -196,14 +192,14 @@ fn is_night(time_ms: i64) -> bool {
     time_ms.div_euclid(3_600_000).rem_euclid(24) < 5
 }
 
-impl Habits {
+impl CustomerProfile {
     fn score(
         &self,
         event: &Event,
         logarithm: f64,
-        shop: &Amounts,
-        times: Times,
-    ) -> (f64, Vec<Trace>) {
+        shop: &AmountStats,
+        times: TimeResolution,
+    ) -> (f64, Vec<FraudSignal>) {
         let mut score = 0.0;
         let mut traces = Vec::new();
         let mut add = |trace, weight: f64| {
@@ -213,20 +209,23 @@ impl Habits {
             }
         };
         let acquainted = self.amounts.count >= ACQUAINTED;
-        let (mean, deviation) = self.amounts.habit(shop);
+        let (mean, deviation) = self.amounts.estimate_mean_and_std_dev(shop);
         // Score the amount only if the customer or the whole shop has enough purchases to compare
         // it with.
         let comparable = acquainted || shop.count >= SHOP_ACQUAINTED;
         let deviations = if comparable { (logarithm - mean) / deviation } else { 0.0 };
-        add(Trace::LargeAmount, (deviations - 1.5).clamp(0.0, 2.5));
+        add(FraudSignal::LargeAmount, (deviations - 1.5).clamp(0.0, 2.5));
 
         let unknown = |known: &[String], here: &Option<String>| {
             acquainted && here.as_ref().is_some_and(|here| !known.contains(here))
         };
-        add(Trace::NewDevice, if unknown(&self.devices, &event.device) { 1.5 } else { 0.0 });
-        add(Trace::NewCountry, if unknown(&self.countries, &event.country) { 1.3 } else { 0.0 });
+        add(FraudSignal::NewDevice, if unknown(&self.devices, &event.device) { 1.5 } else { 0.0 });
+        add(
+            FraudSignal::NewCountry,
+            if unknown(&self.countries, &event.country) { 1.3 } else { 0.0 },
+        );
 
-        if times == Times::DaysOnly {
+        if times == TimeResolution::DaysOnly {
             return (score, traces);
         }
         let burst = self
@@ -235,7 +234,7 @@ impl Habits {
             .filter(|time_ms| (event.time_ms - **time_ms).abs() <= BURST_MS)
             .count();
         add(
-            Trace::Burst,
+            FraudSignal::Burst,
             match burst {
                 0 => 0.0,
                 1 => 0.6,
@@ -244,11 +243,11 @@ impl Habits {
             },
         );
         let small = burst > 0 && deviations < -1.0;
-        add(Trace::SmallAmounts, if small { 1.0 } else { 0.0 });
+        add(FraudSignal::SmallAmounts, if small { 1.0 } else { 0.0 });
 
         let usual_nights = f64::from(self.night_purchases) / f64::from(self.amounts.count.max(1));
         let unusual = acquainted && is_night(event.time_ms) && usual_nights < 0.2;
-        add(Trace::Night, if unusual { 1.0 } else { 0.0 });
+        add(FraudSignal::Night, if unusual { 1.0 } else { 0.0 });
         (score, traces)
     }
 
@@ -275,12 +274,12 @@ impl fmt::Display for Alert {
         write!(f, "{} paid {:.2}:", self.customer, self.amount)?;
         for (place, trace) in self.traces.iter().enumerate() {
             let words = match trace {
-                Trace::LargeAmount => "unusually large amount",
-                Trace::NewDevice => "new device",
-                Trace::NewCountry => "new country",
-                Trace::Burst => "burst of purchases",
-                Trace::SmallAmounts => "small amounts",
-                Trace::Night => "at night",
+                FraudSignal::LargeAmount => "unusually large amount",
+                FraudSignal::NewDevice => "new device",
+                FraudSignal::NewCountry => "new country",
+                FraudSignal::Burst => "burst of purchases",
+                FraudSignal::SmallAmounts => "small amounts",
+                FraudSignal::Night => "at night",
             };
             write!(f, "{} {words}", if place == 0 { "" } else { "," })?;
         }
@@ -307,8 +306,8 @@ mod tests {
     }
 
     /// Builds a detector that has seen five ordinary purchases by the customer, all at noon.
-    fn acquainted() -> Detector {
-        let mut detector = Detector::new(Times::Exact);
+    fn trained_detector() -> Detector {
+        let mut detector = Detector::new(TimeResolution::Exact);
         for day in 0..5 {
             let amount = 90.0 + 5.0 * day as f64;
             let ordinary = purchase(day * DAY_MS + NOON_MS, amount, "phone", "BR");
@@ -318,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ordinary_purchase_and_one_odd_trace_are_let_through() {
+    fn a_purchase_with_at_most_one_fraud_signal_is_not_flagged() {
         let day = 10 * DAY_MS;
         for event in [
             purchase(day + NOON_MS, 110.0, "phone", "BR"),
@@ -326,21 +325,25 @@ mod tests {
             purchase(day + NOON_MS, 110.0, "phone", "PT"),
             purchase(day + 3_600_000, 110.0, "phone", "BR"),
         ] {
-            assert_eq!(acquainted().observe(&event), None);
+            assert_eq!(trained_detector().observe(&event), None);
         }
     }
 
     #[test]
     fn an_account_that_was_taken_over_is_flagged() {
-        let alert =
-            acquainted().observe(&purchase(10 * DAY_MS + NOON_MS, 2500.0, "other", "US")).unwrap();
-        assert_eq!(alert.traces, [Trace::LargeAmount, Trace::NewDevice, Trace::NewCountry]);
+        let alert = trained_detector()
+            .observe(&purchase(10 * DAY_MS + NOON_MS, 2500.0, "other", "US"))
+            .unwrap();
+        assert_eq!(
+            alert.traces,
+            [FraudSignal::LargeAmount, FraudSignal::NewDevice, FraudSignal::NewCountry]
+        );
         assert!(alert.to_string().contains("new device"));
     }
 
     #[test]
     fn small_purchases_in_a_row_are_flagged_and_not_learned() {
-        let mut detector = acquainted();
+        let mut detector = trained_detector();
         let flagged = (0..8)
             .filter(|step| {
                 let time_ms = 10 * DAY_MS + NOON_MS + step * 20_000;
@@ -348,22 +351,22 @@ mod tests {
             })
             .count();
         assert_eq!(flagged, 6);
-        assert_eq!(detector.flagged(), 6);
+        assert_eq!(detector.purchases_flagged(), 6);
         let normal = purchase(11 * DAY_MS + NOON_MS, 110.0, "phone", "BR");
         assert_eq!(detector.observe(&normal), None);
     }
 
     #[test]
-    fn days_without_hours_say_nothing_about_minutes_and_nights() {
-        let mut detector = Detector::new(Times::DaysOnly);
+    fn date_only_timestamps_raise_no_burst_or_night_signal() {
+        let mut detector = Detector::new(TimeResolution::DaysOnly);
         for _ in 0..10 {
             assert_eq!(detector.observe(&purchase(10 * DAY_MS, 100.0, "phone", "BR")), None);
         }
     }
 
     #[test]
-    fn strangers_are_not_judged_by_habits_they_do_not_have() {
-        let mut detector = Detector::new(Times::Exact);
+    fn the_first_purchase_of_a_new_customer_is_not_flagged() {
+        let mut detector = Detector::new(TimeResolution::Exact);
         assert_eq!(detector.observe(&purchase(0, 900.0, "a", "BR")), None);
     }
 }

@@ -21,19 +21,19 @@ use tokio::task::JoinHandle;
 use lab::client::{self, Settings};
 use lab::publisher::RunClock;
 
-use crate::event::{Published, Topic};
-use crate::ledger::{Ledger, RecordPosition};
+use crate::event::{PublishedEvent, Topic};
+use crate::ledger::{DeliveryLedger, RecordPosition};
 
 /// The number of consumers in each group.
 const MEMBERS: usize = 2;
 
 /// Processes one event, given its position in the log and the second of the run in which it
 /// arrived.
-type Observe<C> = fn(&mut C, &Published, RecordPosition, u64);
+type EventHandler<C> = fn(&mut C, &PublishedEvent, RecordPosition, u64);
 
 /// The client settings and run state that the demo's three consumer groups share.
 #[derive(Clone)]
-pub(crate) struct GroupSetting {
+pub(crate) struct GroupContext {
     pub bootstrap: Bootstrap,
     pub settings: Settings,
     pub run: String,
@@ -81,9 +81,9 @@ impl<C: Send + 'static> Group<C> {
     pub(crate) fn start(
         name: &'static str,
         topics: &'static [Topic],
-        setting: &GroupSetting,
+        setting: &GroupContext,
         core: C,
-        observe: Observe<C>,
+        observe: EventHandler<C>,
     ) -> anyhow::Result<Group<C>> {
         let state = Arc::new(Mutex::new(State {
             core,
@@ -117,8 +117,7 @@ impl<C: Send + 'static> Group<C> {
         locks::lock(&self.state)
     }
 
-    /// Calls `look` with the current state of the group's event processor.
-    pub(crate) fn with_core<T>(&self, look: impl FnOnce(&C) -> T) -> T {
+    pub(crate) fn with_processor<T>(&self, look: impl FnOnce(&C) -> T) -> T {
         look(&self.state().core)
     }
 
@@ -127,8 +126,7 @@ impl<C: Send + 'static> Group<C> {
         self.topics
     }
 
-    /// The total number of partitions assigned to the group's members.
-    pub(crate) fn assigned(&self) -> usize {
+    pub(crate) fn assigned_partition_count(&self) -> usize {
         self.state().assigned.iter().sum()
     }
 
@@ -147,12 +145,12 @@ impl<C: Send + 'static> Group<C> {
 
     /// Builds the group's report by comparing the events that it processed with the acknowledged
     /// events in `ledger`.
-    pub(crate) fn report(&self, ledger: &Ledger) -> GroupReport {
+    pub(crate) fn report(&self, ledger: &DeliveryLedger) -> GroupReport {
         let state = self.state();
         let position = |topic, partition| {
             state.positions.get(&(topic, partition)).copied().unwrap_or_default()
         };
-        let beyond = ledger.behind(self.topics, position);
+        let beyond = ledger.consumer_lag(self.topics, position);
         // Compare the number of processed events with the number acknowledged, because events that
         // the group skipped do not show up as offset lag.
         let missing = ledger.acknowledged_in(self.topics).saturating_sub(state.consumed);
@@ -172,9 +170,9 @@ impl<C: Send + 'static> Group<C> {
 struct Member<C> {
     index: usize,
     consumer: BaseConsumer,
-    setting: GroupSetting,
+    setting: GroupContext,
     state: Arc<Mutex<State<C>>>,
-    observe: Observe<C>,
+    observe: EventHandler<C>,
 }
 
 impl<C> Member<C> {
@@ -197,7 +195,7 @@ impl<C> Member<C> {
     fn process(&self, message: &BorrowedMessage<'_>) {
         let Some(topic) = Topic::from_name(message.topic()) else { return };
         let second = self.setting.clock.now_us() / 1_000_000;
-        let published: Option<Published> =
+        let published: Option<PublishedEvent> =
             message.payload().and_then(|bytes| serde_json::from_slice(bytes).ok());
         let mut state = locks::lock(&self.state);
         let state = &mut *state;

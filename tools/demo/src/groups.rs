@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 
 use locks::lock;
 
-use crate::event::{Published, Topic};
-use crate::fraud::{Detector, Times};
-use crate::group::{Group, GroupReport, GroupSetting};
-use crate::ledger::Ledger;
-use crate::publish::Partitions;
-use crate::readback::Readback;
+use crate::event::{PublishedEvent, Topic};
+use crate::fraud::{Detector, TimeResolution};
+use crate::group::{Group, GroupContext, GroupReport};
+use crate::ledger::DeliveryLedger;
+use crate::publish::PartitionCounts;
+use crate::readback::LiveDeliveryCheck;
 use crate::recommendations::Recommendations;
-use crate::sales::SalesDesk;
+use crate::sales::SalesProcessor;
 use crate::verdict::FlaggedPurchases;
 
 /// How long to wait for the groups to join before producing.
@@ -27,15 +27,15 @@ const CATCH_UP_LIMIT: Duration = Duration::from_secs(60);
 const LAST_ALERTS: usize = 3;
 
 /// The state of the fraud detection consumer group: the detector, and the events that it flagged.
-pub(crate) struct FraudDesk {
+pub(crate) struct FraudProcessor {
     pub detector: Detector,
     flagged: Vec<u64>,
     /// The latest fraud alerts, the newest first.
     pub last_alerts: VecDeque<String>,
 }
 
-impl FraudDesk {
-    fn observe(&mut self, published: &Published) {
+impl FraudProcessor {
+    fn observe(&mut self, published: &PublishedEvent) {
         if let Some(alert) = self.detector.observe(&published.event) {
             self.flagged.push(published.sequence);
             self.last_alerts.push_front(alert.to_string());
@@ -46,27 +46,27 @@ impl FraudDesk {
     pub(crate) fn flagged_purchases(&self) -> FlaggedPurchases {
         FlaggedPurchases {
             sequences: self.flagged.clone(),
-            judged: self.detector.judged(),
-            traces: self.detector.traces().clone(),
+            judged: self.detector.purchases_checked(),
+            traces: self.detector.signal_counts().clone(),
         }
     }
 }
 
 /// The three consumer groups.
 pub(crate) struct Groups {
-    pub analytics: Group<SalesDesk>,
+    pub analytics: Group<SalesProcessor>,
     pub recommendations: Group<Recommendations>,
-    pub fraud: Group<FraudDesk>,
+    pub fraud: Group<FraudProcessor>,
 }
 
 impl Groups {
     pub(crate) fn start(
-        setting: &GroupSetting,
-        times: Times,
-        readback: &Arc<Mutex<Readback>>,
+        setting: &GroupContext,
+        times: TimeResolution,
+        readback: &Arc<Mutex<LiveDeliveryCheck>>,
     ) -> anyhow::Result<Groups> {
         const PURCHASES: &[Topic] = &[Topic::Transactions];
-        let desk = FraudDesk {
+        let processor = FraudProcessor {
             detector: Detector::new(times),
             flagged: Vec::new(),
             last_alerts: VecDeque::new(),
@@ -76,8 +76,8 @@ impl Groups {
                 "live-analytics",
                 &Topic::ALL,
                 setting,
-                SalesDesk::new(Arc::clone(readback)),
-                SalesDesk::observe,
+                SalesProcessor::new(Arc::clone(readback)),
+                SalesProcessor::observe,
             )?,
             recommendations: Group::start(
                 "recommendations",
@@ -90,7 +90,7 @@ impl Groups {
                 "fraud-detection",
                 PURCHASES,
                 setting,
-                desk,
+                processor,
                 |core, published, _, _| core.observe(published),
             )?,
         })
@@ -100,15 +100,16 @@ impl Groups {
     /// the start.
     ///
     /// A group that joins later misses nothing, because it reads from the beginning.
-    pub(crate) async fn wait_until_joined(&self, partitions: &Partitions) {
+    pub(crate) async fn wait_until_joined(&self, partitions: &PartitionCounts) {
         let count = |topics: &[Topic]| -> usize {
             topics.iter().map(|topic| partitions.0[topic.index()] as usize).sum()
         };
         let deadline = Instant::now() + JOIN_LIMIT;
         while Instant::now() < deadline
-            && (self.analytics.assigned() < count(self.analytics.topics())
-                || self.recommendations.assigned() < count(self.recommendations.topics())
-                || self.fraud.assigned() < count(self.fraud.topics()))
+            && (self.analytics.assigned_partition_count() < count(self.analytics.topics())
+                || self.recommendations.assigned_partition_count()
+                    < count(self.recommendations.topics())
+                || self.fraud.assigned_partition_count() < count(self.fraud.topics()))
         {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
@@ -118,12 +119,12 @@ impl Groups {
     pub(crate) async fn finish(
         &mut self,
         stop: &AtomicBool,
-        ledger: &Mutex<Ledger>,
+        ledger: &Mutex<DeliveryLedger>,
     ) -> anyhow::Result<Vec<GroupReport>> {
         let ends: HashMap<(Topic, i32), i64> = Topic::ALL
             .into_iter()
             .flat_map(|topic| {
-                let ends = lock(ledger).ends(topic);
+                let ends = lock(ledger).acknowledged_end_offsets(topic);
                 ends.into_iter().map(move |(partition, end)| ((topic, partition), end))
             })
             .collect();

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 use crate::event::{Action, Event, Item};
 
-pub use columns::{Mapping, Role};
+pub use columns::{ColumnRole, Mapping};
 pub use numbers::DecimalMark;
 pub use times::DateOrder;
 
@@ -54,7 +54,7 @@ pub enum InputError {
     NoColumn {
         path: PathBuf,
         /// The required purchase field for which the input file has no column.
-        role: Role,
+        role: ColumnRole,
         /// The available columns.
         found: String,
     },
@@ -74,7 +74,7 @@ pub enum InputError {
 
 /// Format options from the user. Anything unspecified is detected.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Hints<'a> {
+pub struct FormatHints<'a> {
     /// The column mapping from `--map`: `customer=COLUMN,time=COLUMN,...`.
     pub map: Option<&'a str>,
     /// The decimal mark of all numeric columns.
@@ -85,7 +85,7 @@ pub struct Hints<'a> {
 
 /// A validated input file, with the column mapping and formats needed to replay it.
 #[derive(Debug, Clone)]
-pub struct Plan {
+pub struct ReplayPlan {
     path: PathBuf,
     layout: Layout,
     columns: Columns,
@@ -121,29 +121,29 @@ pub struct Summary {
 }
 
 /// Validates a whole input file, and detects its columns and its number and time formats.
-pub fn inspect(path: &Path, hints: Hints<'_>) -> Result<Plan, InputError> {
+pub fn inspect(path: &Path, hints: FormatHints<'_>) -> Result<ReplayPlan, InputError> {
     let mapping = hints.map.map(Mapping::parse).transpose()?.unwrap_or_default();
-    let layout = Layout::detect(path, |names| mapping.recognized(names))?;
+    let layout = Layout::detect(path, |names| mapping.count_recognized(names))?;
     let mut rows = Rows::open(path, &layout)?;
     let names = rows.names.clone();
     let mut columns = Columns::find(path, &names, &mapping)?;
     if let Some(first) = rows.peek()? {
         columns.pair_date_and_time(&names, first, &mapping);
     }
-    let mut plan = Plan {
+    let mut plan = ReplayPlan {
         path: path.to_owned(),
         layout,
         columns,
         formats: Formats::new(hints.decimal_mark, hints.date_order),
         summary: Summary::default(),
     };
-    let no_products = !plan.columns.has(Role::Product);
+    let no_products = !plan.columns.has(ColumnRole::Product);
     let columns = plan.columns.to_string();
     let mut summary = Summary { columns, no_products, days_only: true, ..Summary::default() };
-    let mut last_order: Option<Order> = None;
+    let mut last_order: Option<OrderKey> = None;
     let mut items = 0;
     while let Some(row) = rows.next_row()? {
-        let Some(sale) = plan.sale(&row, &mut summary)? else { continue };
+        let Some(sale) = plan.parse_sale(&row, &mut summary)? else { continue };
         summary.rows += 1;
         items += 1;
         if last_order.as_ref() != Some(&sale.order) || items > ITEMS_MAX {
@@ -162,7 +162,7 @@ pub fn inspect(path: &Path, hints: Hints<'_>) -> Result<Plan, InputError> {
         };
         return Err(InputError::Empty { path: path.to_owned(), why });
     }
-    let decided = plan.formats.decide(&plan.columns);
+    let decided = plan.formats.choose_formats(&plan.columns);
     summary.remarks = decided.map_err(|(line, problem)| row_error(path, line, problem))?;
     if let Layout::Csv { lines_above_header: lines @ 1.., .. } = plan.layout {
         let lines = client::words::plural(lines, "line");
@@ -184,44 +184,44 @@ fn row_error(path: &Path, line: u64, problem: String) -> InputError {
 
 /// The key that groups rows into a purchase: the order ID, or else the customer and the time.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Order {
+enum OrderKey {
     Named(String),
     At { customer: String, time: String },
 }
 
 /// An input row that records a sale.
 struct Sale {
-    order: Order,
+    order: OrderKey,
     customer: String,
     time: ParsedTime,
     country: Option<String>,
     item: Item,
 }
 
-impl Plan {
+impl ReplayPlan {
     /// Starts reading the input file's purchases from the beginning.
-    pub fn replay(&self) -> Result<Replay, InputError> {
+    pub fn replay(&self) -> Result<PurchaseReader, InputError> {
         let rows = Rows::open(&self.path, &self.layout)?;
-        Ok(Replay { plan: self.clone(), rows, pending: None })
+        Ok(PurchaseReader { plan: self.clone(), rows, pending: None })
     }
 
-    /// Parses a row. `None` if it is not a sale.
-    fn sale(&mut self, row: &Row, summary: &mut Summary) -> Result<Option<Sale>, InputError> {
+    /// Returns `None` if the row is not a sale.
+    fn parse_sale(&mut self, row: &Row, summary: &mut Summary) -> Result<Option<Sale>, InputError> {
         let columns = &self.columns;
         let bad = |problem| row_error(&self.path, row.line, problem);
         let text = |role| columns.text(row, role);
-        let mut number = |role| self.formats.number(columns, row, role).map_err(bad);
+        let mut number = |role| self.formats.parse_number(columns, row, role).map_err(bad);
 
-        let product = match text(Role::Product) {
+        let product = match text(ColumnRole::Product) {
             Some(product) => product,
-            None if !columns.has(Role::Product) => String::new(),
+            None if !columns.has(ColumnRole::Product) => String::new(),
             None => {
                 summary.without_product += 1;
                 return Ok(None);
             }
         };
-        let quantity = number(Role::Quantity)?.unwrap_or(1.0);
-        let (price, amount) = (number(Role::Price)?, number(Role::Amount)?);
+        let quantity = number(ColumnRole::Quantity)?.unwrap_or(1.0);
+        let (price, amount) = (number(ColumnRole::Price)?, number(ColumnRole::Amount)?);
         let amount = match (amount, price) {
             (Some(amount), _) => amount,
             (None, Some(price)) => price * quantity,
@@ -234,45 +234,45 @@ impl Plan {
             return Ok(None);
         }
         let Some(time) = columns.time(row) else {
-            return Err(bad(format!("missing time in column {}", columns.name(Role::Time))));
+            return Err(bad(format!("missing time in column {}", columns.name(ColumnRole::Time))));
         };
-        let order = text(Role::Order);
-        let customer = text(Role::Customer).unwrap_or_else(|| {
+        let order = text(ColumnRole::Order);
+        let customer = text(ColumnRole::Customer).unwrap_or_else(|| {
             summary.guests += 1;
             format!("guest-{}", order.as_deref().unwrap_or(&time))
         });
         let order = match order {
-            Some(order) => Order::Named(order),
-            None => Order::At { customer: customer.clone(), time: time.clone() },
+            Some(order) => OrderKey::Named(order),
+            None => OrderKey::At { customer: customer.clone(), time: time.clone() },
         };
-        let time = self.formats.time(row.line, &time).map_err(bad)?;
+        let time = self.formats.parse_time(row.line, &time).map_err(bad)?;
         let item = Item { product, quantity, price: amount / quantity };
-        Ok(Some(Sale { order, customer, time, country: text(Role::Country), item }))
+        Ok(Some(Sale { order, customer, time, country: text(ColumnRole::Country), item }))
     }
 }
 
 /// Reads the purchases of an input file, in file order.
-pub struct Replay {
-    plan: Plan,
+pub struct PurchaseReader {
+    plan: ReplayPlan,
     rows: Rows,
     pending: Option<Sale>,
 }
 
-impl Replay {
+impl PurchaseReader {
     fn next_sale(&mut self) -> Result<Option<Sale>, InputError> {
         if let Some(sale) = self.pending.take() {
             return Ok(Some(sale));
         }
         let mut summary = Summary::default();
         while let Some(row) = self.rows.next_row()? {
-            if let Some(sale) = self.plan.sale(&row, &mut summary)? {
+            if let Some(sale) = self.plan.parse_sale(&row, &mut summary)? {
                 return Ok(Some(sale));
             }
         }
         Ok(None)
     }
 
-    fn purchase(&mut self) -> Result<Option<Event>, InputError> {
+    fn next_purchase(&mut self) -> Result<Option<Event>, InputError> {
         let Some(first) = self.next_sale()? else { return Ok(None) };
         let mut items = vec![first.item];
         while let Some(sale) = self.next_sale()? {
@@ -289,15 +289,15 @@ impl Replay {
             session: None,
             country: first.country,
             device: None,
-            action: Action::Transaction { items, amount: crate::analytics::cents(sum) },
+            action: Action::Transaction { items, amount: crate::analytics::round_to_cents(sum) },
         }))
     }
 }
 
-impl Iterator for Replay {
+impl Iterator for PurchaseReader {
     type Item = Result<Event, InputError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.purchase().transpose()
+        self.next_purchase().transpose()
     }
 }

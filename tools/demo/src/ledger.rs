@@ -23,7 +23,7 @@ pub(crate) struct RecordPosition {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum DeliveryState {
     Waiting,
     Acknowledged,
     Unknown,
@@ -34,7 +34,7 @@ enum Fate {
 struct Entry {
     topic: Topic,
     partition: u16,
-    fate: Fate,
+    delivery_state: DeliveryState,
     duplicated: bool,
     /// The offset in the broker's acknowledgement, or -1 if unknown.
     acknowledged_offset: i64,
@@ -44,7 +44,7 @@ struct Entry {
 
 /// The delivery state of every event, indexed by sequence number.
 #[derive(Debug, Default)]
-pub(crate) struct Ledger {
+pub(crate) struct DeliveryLedger {
     entries: Vec<Entry>,
     acknowledged: u64,
     unknown: u64,
@@ -55,7 +55,7 @@ pub(crate) struct Ledger {
 
 /// The delivery totals, from comparing the acknowledgements with a final read of the log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Balance {
+pub(crate) struct DeliveryTotals {
     pub acknowledged: u64,
     /// The number of acknowledged events found when the topics were read back after the run.
     pub consumed: u64,
@@ -73,13 +73,13 @@ pub(crate) struct Balance {
     pub examples: Vec<String>,
 }
 
-impl Ledger {
+impl DeliveryLedger {
     /// Registers an event that is about to be produced, and returns its sequence number.
-    pub(crate) fn open(&mut self, topic: Topic, partition: i32) -> u64 {
+    pub(crate) fn register_event(&mut self, topic: Topic, partition: i32) -> u64 {
         self.entries.push(Entry {
             topic,
             partition: partition as u16,
-            fate: Fate::Waiting,
+            delivery_state: DeliveryState::Waiting,
             duplicated: false,
             acknowledged_offset: -1,
             found_offset: -1,
@@ -98,31 +98,33 @@ impl Ledger {
         offset: Option<i64>,
     ) -> Option<RecordPosition> {
         let entry = &mut self.entries[sequence as usize];
-        entry.fate = Fate::Acknowledged;
+        entry.delivery_state = DeliveryState::Acknowledged;
         entry.acknowledged_offset = offset.unwrap_or(-1);
         self.acknowledged += 1;
         let (topic, partition) = (entry.topic, i32::from(entry.partition));
         offset.map(|offset| RecordPosition { topic, partition, offset })
     }
 
-    pub(crate) fn leave_unknown(&mut self, sequence: u64) {
-        self.entries[sequence as usize].fate = Fate::Unknown;
+    pub(crate) fn mark_unknown(&mut self, sequence: u64) {
+        self.entries[sequence as usize].delivery_state = DeliveryState::Unknown;
         self.unknown += 1;
     }
 
-    pub(crate) fn leave_unsent(&mut self, sequence: u64) {
-        self.entries[sequence as usize].fate = Fate::NotSent;
+    pub(crate) fn mark_not_sent(&mut self, sequence: u64) {
+        self.entries[sequence as usize].delivery_state = DeliveryState::NotSent;
     }
 
     pub(crate) fn is_acknowledged(&self, sequence: u64) -> bool {
-        self.entries.get(sequence as usize).is_some_and(|entry| entry.fate == Fate::Acknowledged)
+        self.entries
+            .get(sequence as usize)
+            .is_some_and(|entry| entry.delivery_state == DeliveryState::Acknowledged)
     }
 
     /// One more than the highest acknowledged offset of each partition of a topic.
-    pub(crate) fn ends(&self, topic: Topic) -> BTreeMap<i32, i64> {
+    pub(crate) fn acknowledged_end_offsets(&self, topic: Topic) -> BTreeMap<i32, i64> {
         let mut ends = BTreeMap::new();
         for entry in self.entries.iter().filter(|entry| entry.topic == topic) {
-            if entry.fate == Fate::Acknowledged {
+            if entry.delivery_state == DeliveryState::Acknowledged {
                 let end: &mut i64 = ends.entry(i32::from(entry.partition)).or_default();
                 *end = (*end).max(entry.acknowledged_offset + 1);
             }
@@ -132,10 +134,16 @@ impl Ledger {
 
     /// A consumer group's lag: the number of acknowledged events in `topics` at or beyond its
     /// `position` in each partition.
-    pub(crate) fn behind(&self, topics: &[Topic], position: impl Fn(Topic, i32) -> i64) -> u64 {
+    pub(crate) fn consumer_lag(
+        &self,
+        topics: &[Topic],
+        position: impl Fn(Topic, i32) -> i64,
+    ) -> u64 {
         self.entries
             .iter()
-            .filter(|entry| entry.fate == Fate::Acknowledged && topics.contains(&entry.topic))
+            .filter(|entry| {
+                entry.delivery_state == DeliveryState::Acknowledged && topics.contains(&entry.topic)
+            })
             .filter(|entry| {
                 entry.acknowledged_offset >= position(entry.topic, i32::from(entry.partition))
             })
@@ -146,12 +154,14 @@ impl Ledger {
     pub(crate) fn acknowledged_in(&self, topics: &[Topic]) -> u64 {
         self.entries
             .iter()
-            .filter(|entry| entry.fate == Fate::Acknowledged && topics.contains(&entry.topic))
+            .filter(|entry| {
+                entry.delivery_state == DeliveryState::Acknowledged && topics.contains(&entry.topic)
+            })
             .count() as u64
     }
 
     /// Records where the final read of the log found an event of this run.
-    pub(crate) fn found(&mut self, sequence: Option<u64>, place: RecordPosition) {
+    pub(crate) fn record_read_back(&mut self, sequence: Option<u64>, place: RecordPosition) {
         let entry =
             sequence.and_then(|sequence| self.entries.get_mut(sequence as usize)).filter(|entry| {
                 entry.topic == place.topic && i32::from(entry.partition) == place.partition
@@ -168,15 +178,18 @@ impl Ledger {
     }
 
     /// Marks partitions as incompletely read, so that their missing events do not count as lost.
-    pub(crate) fn leave_unread(&mut self, topic: Topic, partitions: &[i32]) {
+    pub(crate) fn mark_unread(&mut self, topic: Topic, partitions: &[i32]) {
         self.unread.extend(partitions.iter().map(|partition| (topic, *partition)));
     }
 
     /// Counts the consumed, lost and duplicated events, by comparing the acknowledgements with the
     /// records read back from the log.
-    pub(crate) fn balance(&self) -> Balance {
-        let mut balance =
-            Balance { foreign: self.foreign, unknown: self.unknown, ..Balance::default() };
+    pub(crate) fn totals(&self) -> DeliveryTotals {
+        let mut balance = DeliveryTotals {
+            foreign: self.foreign,
+            unknown: self.unknown,
+            ..DeliveryTotals::default()
+        };
         for (sequence, entry) in self.entries.iter().enumerate() {
             let found = entry.found_offset >= 0;
             let mut note = |words: &str| {
@@ -194,14 +207,14 @@ impl Ledger {
                 note("is duplicated in the log");
                 balance.duplicated += 1;
             }
-            match (entry.fate, found) {
-                (Fate::Acknowledged, false)
+            match (entry.delivery_state, found) {
+                (DeliveryState::Acknowledged, false)
                     if self.unread.contains(&(entry.topic, i32::from(entry.partition))) => {}
-                (Fate::Acknowledged, false) => {
+                (DeliveryState::Acknowledged, false) => {
                     note("was acknowledged but is missing from the log");
                     balance.lost += 1;
                 }
-                (Fate::Acknowledged, true) => {
+                (DeliveryState::Acknowledged, true) => {
                     balance.consumed += 1;
                     let is_elsewhere =
                         ![-1, entry.found_offset].contains(&entry.acknowledged_offset);
@@ -223,49 +236,51 @@ impl Ledger {
 mod tests {
     use super::*;
 
-    fn place(partition: i32, offset: i64) -> RecordPosition {
+    fn click_position(partition: i32, offset: i64) -> RecordPosition {
         RecordPosition { topic: Topic::Clicks, partition, offset }
     }
 
     /// Builds a test ledger with four events in one partition: three acknowledged at offsets 0, 1
     /// and 2, and one with an unknown outcome.
-    fn ledger() -> Ledger {
-        let mut ledger = Ledger::default();
+    fn ledger() -> DeliveryLedger {
+        let mut ledger = DeliveryLedger::default();
         for offset in 0..3 {
-            let sequence = ledger.open(Topic::Clicks, 4);
+            let sequence = ledger.register_event(Topic::Clicks, 4);
             ledger.acknowledge(sequence, Some(offset));
         }
-        let unknown = ledger.open(Topic::Clicks, 4);
-        ledger.leave_unknown(unknown);
+        let unknown = ledger.register_event(Topic::Clicks, 4);
+        ledger.mark_unknown(unknown);
         ledger
     }
 
     #[test]
-    fn the_books_balance_when_everything_is_found_once() {
+    fn nothing_is_lost_or_duplicated_if_every_event_is_read_once() {
         let mut ledger = ledger();
-        (0..3).for_each(|offset| ledger.found(Some(offset as u64), place(4, offset)));
-        let balance = ledger.balance();
+        (0..3).for_each(|offset| {
+            ledger.record_read_back(Some(offset as u64), click_position(4, offset))
+        });
+        let balance = ledger.totals();
         assert_eq!((balance.acknowledged, balance.consumed, balance.lost), (3, 3, 0));
         assert_eq!((balance.duplicated, balance.unknown, balance.unknown_found), (0, 1, 0));
         assert!(balance.examples.is_empty());
     }
 
     #[test]
-    fn what_was_acknowledged_and_not_found_is_lost() {
+    fn an_acknowledged_event_missing_from_the_log_is_lost() {
         let mut ledger = ledger();
-        ledger.found(Some(0), place(4, 0));
-        ledger.found(Some(2), place(4, 2));
-        let balance = ledger.balance();
+        ledger.record_read_back(Some(0), click_position(4, 0));
+        ledger.record_read_back(Some(2), click_position(4, 2));
+        let balance = ledger.totals();
         assert_eq!((balance.consumed, balance.lost), (2, 1));
         assert!(balance.examples[0].contains("event 1 was acknowledged"), "{balance:?}");
     }
 
     #[test]
-    fn what_nobody_could_look_for_is_not_lost() {
+    fn events_in_an_unread_partition_are_not_lost() {
         let mut ledger = ledger();
-        ledger.found(Some(0), place(4, 0));
-        ledger.leave_unread(Topic::Clicks, &[4]);
-        let balance = ledger.balance();
+        ledger.record_read_back(Some(0), click_position(4, 0));
+        ledger.mark_unread(Topic::Clicks, &[4]);
+        let balance = ledger.totals();
         assert_eq!((balance.acknowledged, balance.consumed, balance.lost), (3, 1, 0));
     }
 
@@ -273,29 +288,29 @@ mod tests {
     fn one_event_at_two_offsets_is_duplicated_once() {
         let mut ledger = ledger();
         for offset in [0, 7, 8] {
-            ledger.found(Some(0), place(4, offset));
+            ledger.record_read_back(Some(0), click_position(4, offset));
         }
-        ledger.found(Some(3), place(4, 9));
-        let balance = ledger.balance();
+        ledger.record_read_back(Some(3), click_position(4, 9));
+        let balance = ledger.totals();
         assert_eq!((balance.duplicated, balance.unknown_found), (1, 1));
     }
 
     #[test]
-    fn records_that_nobody_wrote_or_that_lie_elsewhere_are_noticed() {
+    fn foreign_and_misplaced_records_are_detected() {
         let mut ledger = ledger();
-        ledger.found(Some(99), place(4, 50));
-        ledger.found(None, place(4, 51));
-        ledger.found(Some(0), place(5, 0));
-        ledger.found(Some(1), place(4, 11));
-        let balance = ledger.balance();
+        ledger.record_read_back(Some(99), click_position(4, 50));
+        ledger.record_read_back(None, click_position(4, 51));
+        ledger.record_read_back(Some(0), click_position(5, 0));
+        ledger.record_read_back(Some(1), click_position(4, 11));
+        let balance = ledger.totals();
         assert_eq!((balance.foreign, balance.misplaced, balance.lost), (3, 1, 2));
     }
 
     #[test]
-    fn a_group_is_behind_by_what_lies_beyond_its_positions() {
+    fn consumer_lag_counts_acknowledged_events_beyond_the_group_position() {
         let ledger = ledger();
-        assert_eq!(ledger.behind(&Topic::ALL, |_, _| 1), 2);
-        assert_eq!(ledger.behind(&[Topic::Transactions], |_, _| 0), 0);
-        assert_eq!(ledger.ends(Topic::Clicks), BTreeMap::from([(4, 3)]));
+        assert_eq!(ledger.consumer_lag(&Topic::ALL, |_, _| 1), 2);
+        assert_eq!(ledger.consumer_lag(&[Topic::Transactions], |_, _| 0), 0);
+        assert_eq!(ledger.acknowledged_end_offsets(Topic::Clicks), BTreeMap::from([(4, 3)]));
     }
 }

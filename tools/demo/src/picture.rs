@@ -8,15 +8,15 @@ use serde::Serialize;
 
 use crate::analytics::AnalyticsReport;
 use crate::groups::Groups;
-use crate::ledger::Ledger;
-use crate::readback::Readback;
+use crate::ledger::DeliveryLedger;
+use crate::readback::LiveDeliveryCheck;
 use crate::recommendations::Offer;
-use crate::sales::Happening;
+use crate::sales::RecentAction;
 use crate::shoppers::Pattern;
 
 /// A snapshot of the demo shop's statistics, for the web console.
 #[derive(Debug, Clone, Serialize)]
-pub struct Picture {
+pub struct ShopSnapshot {
     /// Seconds since the run started.
     pub open_seconds: u64,
     /// Events that the cluster acknowledged.
@@ -31,16 +31,15 @@ pub struct Picture {
     /// Event counts and revenue.
     pub analytics: AnalyticsReport,
     /// The latest events, the newest first.
-    pub last: Vec<Happening>,
+    pub last: Vec<RecentAction>,
     /// Recommendations for the latest buyer; null if there are none.
-    pub offers: Option<Offers>,
+    pub offers: Option<PurchaseRecommendations>,
     /// The accuracy of fraud detection.
-    pub fraud: FraudNow,
+    pub fraud: FraudSnapshot,
 }
 
-/// Recommendations for one purchase.
 #[derive(Debug, Clone, Serialize)]
-pub struct Offers {
+pub struct PurchaseRecommendations {
     pub customer: String,
     /// The product bought.
     pub product: String,
@@ -50,7 +49,7 @@ pub struct Offers {
 
 /// The fraud detector's results so far: the purchases it flagged, compared with actual fraud.
 #[derive(Debug, Clone, Serialize)]
-pub struct FraudNow {
+pub struct FraudSnapshot {
     /// The number of purchases flagged as fraud.
     pub flagged: u64,
     /// The number of flagged purchases that really were fraud; null if the input has no fraud
@@ -64,24 +63,25 @@ pub struct FraudNow {
 
 /// Builds a snapshot of the shop's statistics from the three consumer groups. `labels` identifies
 /// the fraudulent events by sequence number, and is `None` if the input has no fraud labels.
-pub(crate) fn draw(
+pub(crate) fn take_snapshot(
     groups: &Groups,
-    ledger: &Mutex<Ledger>,
-    readback: &Mutex<Readback>,
+    ledger: &Mutex<DeliveryLedger>,
+    readback: &Mutex<LiveDeliveryCheck>,
     labels: Option<&Mutex<HashMap<u64, Pattern>>>,
     open_us: u64,
-) -> Picture {
+) -> ShopSnapshot {
     let seconds = open_us as f64 / 1e6;
-    let (analytics, last, buyer) = groups.analytics.with_core(|desk| {
-        let last = desk.last.iter().cloned().collect();
-        (desk.analytics.report(seconds), last, desk.buyer.clone())
+    let (analytics, last, buyer) = groups.analytics.with_processor(|processor| {
+        let last = processor.last.iter().cloned().collect();
+        (processor.analytics.report(seconds), last, processor.buyer.clone())
     });
     let offers = buyer.and_then(|(customer, product)| {
-        let offers = groups.recommendations.with_core(|core| core.offers(&product));
-        (!offers.is_empty()).then_some(Offers { customer, product, offers })
+        let offers = groups.recommendations.with_processor(|core| core.offers(&product));
+        (!offers.is_empty()).then_some(PurchaseRecommendations { customer, product, offers })
     });
-    let flagged = groups.fraud.with_core(|desk| desk.flagged_purchases().sequences);
-    let alerts = groups.fraud.with_core(|desk| desk.last_alerts.iter().cloned().collect());
+    let flagged = groups.fraud.with_processor(|processor| processor.flagged_purchases().sequences);
+    let alerts =
+        groups.fraud.with_processor(|processor| processor.last_alerts.iter().cloned().collect());
     let known = labels.map(|labels| {
         let (labels, ledger) = (lock(labels), lock(ledger));
         let right = flagged.iter().filter(|it| labels.contains_key(it)).count() as u64;
@@ -90,7 +90,7 @@ pub(crate) fn draw(
     });
     let acknowledged = lock(ledger).acknowledged();
     let readback = lock(readback);
-    Picture {
+    ShopSnapshot {
         open_seconds: seconds as u64,
         acknowledged,
         read: readback.read,
@@ -99,7 +99,7 @@ pub(crate) fn draw(
         analytics,
         last,
         offers,
-        fraud: FraudNow {
+        fraud: FraudSnapshot {
             flagged: flagged.len() as u64,
             right: known.map(|it| it.0),
             frauds: known.map(|it| it.1),

@@ -10,30 +10,32 @@ use anyhow::Context;
 use locks::lock;
 
 use lab::client;
-use lab::publisher::{Delivered, Outgoing, Publisher, Schedule, SharedGaps, Ticket};
+use lab::publisher::{
+    DeliveryOutcome, DeliveryTag, OutgoingRecord, Publisher, SendSchedule, SharedGaps,
+};
 
-use crate::event::{Published, Topic};
-use crate::input::Replay;
-use crate::ledger::{EVENTS_MAX, Ledger};
-use crate::readback::Readback;
-use crate::shoppers::{Pattern, Planned, Shoppers};
+use crate::event::{PublishedEvent, Topic};
+use crate::input::PurchaseReader;
+use crate::ledger::{DeliveryLedger, EVENTS_MAX};
+use crate::readback::LiveDeliveryCheck;
+use crate::shoppers::{LabelledEvent, Pattern, ShopperGenerator};
 
 /// How long a record may take to be acknowledged before its outcome counts as unknown.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The source of the shop's events: generated shoppers or an input file.
 pub(crate) enum Source {
-    Shoppers(Box<Shoppers>),
-    File(Box<Replay>),
+    Shoppers(Box<ShopperGenerator>),
+    File(Box<PurchaseReader>),
 }
 
 impl Source {
-    fn next(&mut self) -> Option<anyhow::Result<Planned>> {
+    fn next(&mut self) -> Option<anyhow::Result<LabelledEvent>> {
         match self {
             Source::Shoppers(shoppers) => shoppers.next().map(Ok),
             Source::File(replay) => replay.next().map(|event| {
                 let event = event.context("the input file changed after it was validated")?;
-                Ok(Planned { event, label: None })
+                Ok(LabelledEvent { event, label: None })
             }),
         }
     }
@@ -42,14 +44,14 @@ impl Source {
 /// The partition counts of the shop's three topics. The write stall tracker identifies a partition
 /// by a single index that runs across all three topics.
 #[derive(Debug, Clone)]
-pub(crate) struct Partitions(pub [i32; 3]);
+pub(crate) struct PartitionCounts(pub [i32; 3]);
 
-impl Partitions {
+impl PartitionCounts {
     pub(crate) fn count(&self) -> usize {
         self.0.iter().sum::<i32>() as usize
     }
 
-    fn slot(&self, topic: Topic, partition: i32) -> usize {
+    fn flat_index(&self, topic: Topic, partition: i32) -> usize {
         (self.0[..topic.index()].iter().sum::<i32>() + partition) as usize
     }
 
@@ -68,17 +70,17 @@ impl Partitions {
 }
 
 /// The settings and shared state of the task that produces the shop's events.
-pub(crate) struct Publishing {
+pub(crate) struct PublishTask {
     pub bootstrap: Bootstrap,
     pub settings: client::Settings,
     pub run: String,
-    pub partitions: Partitions,
-    pub schedule: Schedule,
+    pub partitions: PartitionCounts,
+    pub schedule: SendSchedule,
     /// The time at which to stop producing, in microseconds on the run's clock. [`u64::MAX`] until
     /// that time is known.
     pub until_us: Arc<AtomicU64>,
-    pub ledger: Arc<Mutex<Ledger>>,
-    pub readback: Arc<Mutex<Readback>>,
+    pub ledger: Arc<Mutex<DeliveryLedger>>,
+    pub readback: Arc<Mutex<LiveDeliveryCheck>>,
     /// The fraud pattern of each fraudulent event, by sequence number. These labels are never
     /// written to records, so the fraud detector cannot see them.
     pub labels: Arc<Mutex<HashMap<u64, Pattern>>>,
@@ -94,14 +96,14 @@ pub(crate) fn producer_settings(settings: &client::Settings) -> BTreeMap<String,
     all
 }
 
-impl Publishing {
+impl PublishTask {
     /// Produces until the source is exhausted, the time limit is reached, or the run is cancelled.
     pub(crate) async fn run(self, mut source: Source) -> anyhow::Result<()> {
         // One producer per topic, as if each topic belonged to a separate service.
         let publishers = [self.publisher()?, self.publisher()?, self.publisher()?];
         let result = self.publish_all(&publishers, &mut source).await;
         for publisher in &publishers {
-            publisher.settle(DELIVERY_TIMEOUT).await;
+            publisher.flush_or_purge(DELIVERY_TIMEOUT).await;
         }
         result
     }
@@ -112,15 +114,15 @@ impl Publishing {
             config.set(key, value);
         }
         let (ledger, readback) = (Arc::clone(&self.ledger), Arc::clone(&self.readback));
-        let on_delivery = move |ticket: Ticket, fate| {
+        let on_delivery = move |ticket: DeliveryTag, delivery_state| {
             let mut ledger = lock(&ledger);
-            match fate {
-                Delivered::Acknowledged(offset) => {
+            match delivery_state {
+                DeliveryOutcome::Acknowledged(offset) => {
                     let place = ledger.acknowledge(ticket.tag, offset);
                     place.into_iter().for_each(|place| lock(&readback).acknowledge(place));
                 }
-                Delivered::Unknown(_) => ledger.leave_unknown(ticket.tag),
-                Delivered::NotSent(_) => ledger.leave_unsent(ticket.tag),
+                DeliveryOutcome::Unknown(_) => ledger.mark_unknown(ticket.tag),
+                DeliveryOutcome::NotSent(_) => ledger.mark_not_sent(ticket.tag),
             }
         };
         Publisher::new(config, self.schedule.clock, Arc::clone(&self.gaps), on_delivery)
@@ -147,29 +149,29 @@ impl Publishing {
     async fn publish(
         &self,
         publishers: &[Publisher; 3],
-        planned: Planned,
+        planned: LabelledEvent,
         intended_us: u64,
     ) -> anyhow::Result<()> {
         let topic = planned.event.topic();
         let customer = planned.event.customer.clone();
         let count = self.partitions.0[topic.index()];
         let partition = client::partition_of_key(customer.as_bytes(), count);
-        let sequence = lock(&self.ledger).open(topic, partition);
+        let sequence = lock(&self.ledger).register_event(topic, partition);
         if let Some(pattern) = planned.label {
             lock(&self.labels).insert(sequence, pattern);
         }
-        let published = Published { run: self.run.clone(), sequence, event: planned.event };
+        let published = PublishedEvent { run: self.run.clone(), sequence, event: planned.event };
         let value = serde_json::to_vec(&published).context("cannot serialize an event")?;
-        let outgoing = Outgoing {
+        let outgoing = OutgoingRecord {
             topic: topic.name(),
             partition,
             key: Some(customer.as_bytes()),
             value: &value,
         };
-        let slot = self.partitions.slot(topic, partition);
-        let ticket = Ticket { tag: sequence, slot, intended_us };
+        let slot = self.partitions.flat_index(topic, partition);
+        let ticket = DeliveryTag { tag: sequence, slot, intended_us };
         if let Err(error) = publishers[topic.index()].send(outgoing, ticket).await {
-            lock(&self.ledger).leave_unsent(sequence);
+            lock(&self.ledger).mark_not_sent(sequence);
             return Err(error).with_context(|| format!("the producer for {} failed", topic.name()));
         }
         Ok(())
@@ -181,12 +183,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn partitions_are_numbered_through_and_have_names() {
-        let partitions = Partitions([6, 3, 2]);
+    fn partitions_of_all_topics_share_one_index_that_maps_back_to_names() {
+        let partitions = PartitionCounts([6, 3, 2]);
         assert_eq!(partitions.count(), 11);
-        let slot = partitions.slot(Topic::Transactions, 1);
+        let slot = partitions.flat_index(Topic::Transactions, 1);
         assert_eq!(slot, 10);
         assert_eq!(partitions.name(slot), "transacoes_concluidas-1");
-        assert_eq!(partitions.name(partitions.slot(Topic::Clicks, 0)), "cliques_do_site-0");
+        assert_eq!(partitions.name(partitions.flat_index(Topic::Clicks, 0)), "cliques_do_site-0");
     }
 }

@@ -12,7 +12,7 @@ use crate::ledger::RecordPosition;
 
 /// Live counts of consumed, lost and duplicated events.
 #[derive(Debug, Default)]
-pub(crate) struct Readback {
+pub(crate) struct LiveDeliveryCheck {
     partitions: HashMap<(Topic, i32), Partition>,
     /// A bitset of the consumed events, indexed by sequence number.
     seen: Vec<u64>,
@@ -35,7 +35,7 @@ struct Partition {
     early: BTreeSet<i64>,
 }
 
-impl Readback {
+impl LiveDeliveryCheck {
     pub(crate) fn acknowledge(&mut self, place: RecordPosition) {
         let partition = self.partitions.entry((place.topic, place.partition)).or_default();
         if partition.early.remove(&place.offset) {
@@ -48,8 +48,8 @@ impl Readback {
     }
 
     /// Records a consumed event. Must be called once per offset, in order within each partition.
-    pub(crate) fn read(&mut self, sequence: u64, place: RecordPosition) {
-        if self.was_seen(sequence) {
+    pub(crate) fn record_consumed(&mut self, sequence: u64, place: RecordPosition) {
+        if self.check_and_mark_seen(sequence) {
             self.doubled += 1;
         }
         let partition = self.partitions.entry((place.topic, place.partition)).or_default();
@@ -63,7 +63,7 @@ impl Readback {
     }
 
     /// Marks an event as seen, and returns whether it already was.
-    fn was_seen(&mut self, sequence: u64) -> bool {
+    fn check_and_mark_seen(&mut self, sequence: u64) -> bool {
         let (word, bit) = ((sequence / 64) as usize, 1 << (sequence % 64));
         if word >= self.seen.len() {
             self.seen.resize(word + 1, 0);
@@ -78,30 +78,30 @@ impl Readback {
 mod tests {
     use super::*;
 
-    fn place(offset: i64) -> RecordPosition {
+    fn click_position(offset: i64) -> RecordPosition {
         RecordPosition { topic: Topic::Clicks, partition: 1, offset }
     }
 
     #[test]
-    fn acknowledgement_and_reader_may_come_in_any_order() {
-        let mut readback = Readback::default();
-        readback.acknowledge(place(0));
-        readback.read(10, place(0));
-        readback.read(11, place(1));
+    fn an_event_may_be_consumed_before_or_after_its_acknowledgement() {
+        let mut readback = LiveDeliveryCheck::default();
+        readback.acknowledge(click_position(0));
+        readback.record_consumed(10, click_position(0));
+        readback.record_consumed(11, click_position(1));
         assert_eq!((readback.read, readback.lost), (1, 0), "nobody promised the second one yet");
-        readback.acknowledge(place(1));
+        readback.acknowledge(click_position(1));
         assert_eq!((readback.read, readback.lost, readback.doubled), (2, 0, 0));
     }
 
     #[test]
-    fn what_a_reader_has_passed_without_seeing_it_is_lost() {
-        let mut readback = Readback::default();
-        readback.acknowledge(place(0));
-        readback.read(10, place(2));
+    fn an_acknowledged_offset_that_the_consumer_skipped_is_lost() {
+        let mut readback = LiveDeliveryCheck::default();
+        readback.acknowledge(click_position(0));
+        readback.record_consumed(10, click_position(2));
         assert_eq!(readback.lost, 1, "offset 0 was promised");
-        readback.acknowledge(place(1));
+        readback.acknowledge(click_position(1));
         assert_eq!(readback.lost, 2, "so was offset 1, a little later");
-        readback.read(10, place(3));
+        readback.record_consumed(10, click_position(3));
         assert_eq!(readback.doubled, 1);
     }
 }

@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use serde::Serialize;
 
-use crate::counting::Counter;
+use crate::counting::BoundedCounter;
 use crate::event::{Action, Event};
 
 const PRODUCTS_MAX: usize = 50_000;
@@ -30,8 +30,8 @@ pub struct Recommendations {
     purchases: u64,
     numbers: HashMap<String, u32>,
     names: Vec<String>,
-    products: Counter<u32>,
-    pairs: Counter<(u32, u32)>,
+    products: BoundedCounter<u32>,
+    pairs: BoundedCounter<(u32, u32)>,
 }
 
 /// Two products bought together.
@@ -91,16 +91,19 @@ impl Recommendations {
             purchases: 0,
             numbers: HashMap::new(),
             names: Vec::new(),
-            products: Counter::new(PRODUCTS_MAX),
-            pairs: Counter::new(PAIRS_MAX),
+            products: BoundedCounter::new(PRODUCTS_MAX),
+            pairs: BoundedCounter::new(PAIRS_MAX),
         }
     }
 
     /// Processes one event. Only purchases matter.
     pub fn observe(&mut self, event: &Event) {
         let Action::Transaction { items, .. } = &event.action else { return };
-        let basket: BTreeSet<u32> =
-            items.iter().filter_map(|item| self.number(&item.product)).take(BASKET_MAX).collect();
+        let basket: BTreeSet<u32> = items
+            .iter()
+            .filter_map(|item| self.intern_product(&item.product))
+            .take(BASKET_MAX)
+            .collect();
         self.purchases += 1;
         for product in &basket {
             self.products.add(*product, 1);
@@ -112,8 +115,8 @@ impl Recommendations {
         }
     }
 
-    /// Interns a product name. `None` for a new product once the table is full.
-    fn number(&mut self, product: &str) -> Option<u32> {
+    /// Returns `None` for a new product once the table is full.
+    fn intern_product(&mut self, product: &str) -> Option<u32> {
         if let Some(number) = self.numbers.get(product) {
             return Some(*number);
         }
@@ -136,7 +139,7 @@ impl Recommendations {
     pub fn offers(&self, product: &str) -> Vec<Offer> {
         let Some(number) = self.numbers.get(product).copied() else { return Vec::new() };
         let mut offers: Vec<Offer> = self
-            .supported()
+            .frequent_pairs()
             .filter_map(|((one, other), together)| {
                 let with = match number {
                     number if number == one => other,
@@ -144,7 +147,11 @@ impl Recommendations {
                     _ => return None,
                 };
                 let product = self.names[with as usize].clone();
-                Some(Offer { product, together, lift: hundredths(self.lift(one, other, together)) })
+                Some(Offer {
+                    product,
+                    together,
+                    lift: round_to_hundredths(self.lift(one, other, together)),
+                })
             })
             .filter(|offer| offer.lift > 1.0)
             .collect();
@@ -153,7 +160,7 @@ impl Recommendations {
         offers
     }
 
-    fn supported(&self) -> impl Iterator<Item = ((u32, u32), u64)> {
+    fn frequent_pairs(&self) -> impl Iterator<Item = ((u32, u32), u64)> {
         self.pairs
             .iter()
             .filter(|(_, together)| *together >= SUPPORT_MIN)
@@ -166,14 +173,14 @@ impl Recommendations {
         // expected by chance. Ranking by the ratio of the two counts (the lift) would favour rare
         // pairs.
         let mut pairs: Vec<(f64, Pair)> = self
-            .supported()
+            .frequent_pairs()
             .map(|((one, other), together)| {
                 let lift = self.lift(one, other, together);
                 let expected = together as f64 / lift.max(f64::MIN_POSITIVE);
                 let excess = (together as f64 - expected) / expected.sqrt();
                 let (product, with) =
                     (self.names[one as usize].clone(), self.names[other as usize].clone());
-                (excess, Pair { product, with, together, lift: hundredths(lift) })
+                (excess, Pair { product, with, together, lift: round_to_hundredths(lift) })
             })
             .filter(|(_, pair)| pair.lift > 1.0)
             .collect();
@@ -198,7 +205,7 @@ impl Recommendations {
             pairs: self.pairs.iter().count() as u64,
             top: pairs.into_iter().map(|(_, pair)| pair).collect(),
             bought_together,
-            count_error_max: self.pairs.floor(),
+            count_error_max: self.pairs.max_undercount(),
         }
     }
 }
@@ -209,7 +216,7 @@ impl Default for Recommendations {
     }
 }
 
-fn hundredths(number: f64) -> f64 {
+fn round_to_hundredths(number: f64) -> f64 {
     (number * 100.0).round() / 100.0
 }
 
@@ -218,7 +225,7 @@ mod tests {
     use super::*;
     use crate::event::Item;
 
-    fn bought(products: &[&str]) -> Event {
+    fn purchase_of(products: &[&str]) -> Event {
         let items = products
             .iter()
             .map(|product| Item { product: (*product).into(), quantity: 1.0, price: 1.0 })
@@ -234,15 +241,15 @@ mod tests {
     }
 
     #[test]
-    fn lift_is_against_chance_and_the_best_comes_first() {
+    fn lift_is_relative_to_chance_and_offers_are_sorted_best_first() {
         let mut recommendations = Recommendations::new();
         for _ in 0..10 {
-            recommendations.observe(&bought(&["phone", "case", "phone"]));
-            recommendations.observe(&bought(&["bread", "butter"]));
+            recommendations.observe(&purchase_of(&["phone", "case", "phone"]));
+            recommendations.observe(&purchase_of(&["bread", "butter"]));
         }
         for _ in 0..20 {
-            recommendations.observe(&bought(&["bread", "phone"]));
-            recommendations.observe(&bought(&["bread"]));
+            recommendations.observe(&purchase_of(&["bread", "phone"]));
+            recommendations.observe(&purchase_of(&["bread"]));
         }
         let offers = recommendations.offers("phone");
         // Of 60 purchases, 30 contain a phone, 10 a case and 10 both. The expected lift is
@@ -254,15 +261,15 @@ mod tests {
     }
 
     #[test]
-    fn rare_pairs_are_not_offered_and_large_purchases_are_cut() {
+    fn rare_pairs_are_not_offered_and_large_baskets_are_truncated() {
         let mut recommendations = Recommendations::new();
-        recommendations.observe(&bought(&["a", "b"]));
+        recommendations.observe(&purchase_of(&["a", "b"]));
         assert!(recommendations.offers("a").is_empty());
         assert!(recommendations.offers("unknown").is_empty());
 
         let names: Vec<String> = (0..500).map(|number| number.to_string()).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        recommendations.observe(&bought(&names));
+        recommendations.observe(&purchase_of(&names));
         assert_eq!(recommendations.pairs.iter().count(), 1 + BASKET_MAX * (BASKET_MAX - 1) / 2);
     }
 }

@@ -8,7 +8,7 @@ use serde::Serialize;
 use text::escape;
 
 use crate::analytics::AnalyticsReport;
-use crate::fraud::Trace;
+use crate::fraud::FraudSignal;
 use crate::group::GroupReport;
 use crate::recommendations::RecommendationsReport;
 use crate::shoppers::Pattern;
@@ -61,7 +61,7 @@ pub struct FraudReport {
     /// Recall by fraud pattern; null for unlabelled input.
     pub recall_by_pattern: Option<BTreeMap<Pattern, f64>>,
     /// For each fraud signal, the number of flagged purchases that showed it.
-    pub traces: BTreeMap<Trace, u64>,
+    pub traces: BTreeMap<FraudSignal, u64>,
 }
 
 /// The results of a run.
@@ -115,7 +115,7 @@ impl fmt::Display for Report {
         self.write_analytics(f)?;
         self.write_recommendations(f)?;
         self.write_fraud(f)?;
-        self.write_books(f)
+        self.write_delivery_summary(f)
     }
 }
 
@@ -215,7 +215,7 @@ impl Report {
         writeln!(f)
     }
 
-    fn write_books(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn write_delivery_summary(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for group in &self.groups {
             writeln!(
                 f,
@@ -261,7 +261,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_read_well() {
+    fn numbers_have_thousands_separators() {
         assert_eq!(thousands(1_234_567.891, 2), "1,234,567.89");
         assert_eq!(thousands(999.0, 0), "999");
         assert_eq!(thousands(-1000.0, 0), "-1,000");

@@ -17,25 +17,25 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use lab::client::{self, Settings};
-use lab::final_read::{self, Extent, ReadEnd};
-use lab::gap::{Gaps, PhaseGap};
-use lab::publisher::{RunClock, Schedule, SharedGaps};
+use lab::final_read::{self, ReadOutcome, ReadRange};
+use lab::gap::{GapTracker, PhaseGap};
+use lab::publisher::{RunClock, SendSchedule, SharedGaps};
 
-use crate::event::{Published, Topic};
+use crate::event::{PublishedEvent, Topic};
 use crate::fault::{FaultAction, FaultEvent, FaultOutcome, run_faults};
-use crate::fraud::Times;
-use crate::group::{GroupReport, GroupSetting};
-use crate::groups::{FraudDesk, Groups};
+use crate::fraud::TimeResolution;
+use crate::group::{GroupContext, GroupReport};
+use crate::groups::{FraudProcessor, Groups};
 use crate::input;
-use crate::ledger::{Ledger, RecordPosition};
-use crate::picture::{self, Picture};
-use crate::publish::{Partitions, Publishing, Source, producer_settings};
-use crate::readback::Readback;
+use crate::ledger::{DeliveryLedger, RecordPosition};
+use crate::picture::{self, ShopSnapshot};
+use crate::publish::{PartitionCounts, PublishTask, Source, producer_settings};
+use crate::readback::LiveDeliveryCheck;
 use crate::recommendations::Recommendations;
 use crate::report::Report;
-use crate::screen::{Moment, Snapshot};
-use crate::shoppers::{Pattern, Shoppers};
-use crate::verdict::Evidence;
+use crate::screen::{ProgressEvent, ProgressStats};
+use crate::shoppers::{Pattern, ShopperGenerator};
+use crate::verdict::Observations;
 
 /// Partitions of each topic.
 const PARTITIONS: i32 = 6;
@@ -64,7 +64,7 @@ pub struct Options {
     /// or the end of the input file.
     pub seconds: Option<u64>,
     /// A file to replay instead of generating shoppers; see [`input::inspect`].
-    pub input: Option<input::Plan>,
+    pub input: Option<input::ReplayPlan>,
     /// The random seed of the shoppers.
     pub seed: u64,
     /// Events per second.
@@ -74,7 +74,7 @@ pub struct Options {
     /// A future that ends the run early when it resolves. The produced events are still verified.
     pub cancelled: Pin<Box<dyn Future<Output = ()> + Send>>,
     /// An optional callback that receives a snapshot of the shop every second.
-    pub on_snapshot: Option<Box<dyn Fn(Picture) + Send>>,
+    pub on_snapshot: Option<Box<dyn Fn(ShopSnapshot) + Send>>,
 }
 
 /// Runs the workload and the faults, verifies the logs, and returns the report.
@@ -84,36 +84,36 @@ pub struct Options {
 pub async fn run(
     options: Options,
     faults: Vec<FaultAction>,
-    mut progress: impl FnMut(&Moment) + Send,
+    mut progress: impl FnMut(&ProgressEvent) + Send,
 ) -> anyhow::Result<Report> {
     ensure!(options.rate > 0, "the rate must be at least 1 event per second");
     let shop = Shop::open(&options).await?;
-    let rate = pace(&options, &faults);
+    let rate = effective_rate(&options, &faults);
     let source = match &options.input {
         Some(plan) => Source::File(Box::new(plan.replay()?)),
         None => {
             let seconds = options.seconds.unwrap_or(ENDLESS_SECONDS);
             let expected = seconds * u64::from(options.rate);
-            Source::Shoppers(Box::new(Shoppers::new(options.seed, expected)))
+            Source::Shoppers(Box::new(ShopperGenerator::new(options.seed, expected)))
         }
     };
-    progress(&Moment::Opens {
+    progress(&ProgressEvent::Starting {
         bootstrap: options.bootstrap.to_string(),
         partitions: shop.partitions.count(),
-        source: describe(&options, rate),
+        source: describe_event_source(&options, rate),
     });
-    let mut groups = Groups::start(&shop.group_setting(), shop.times, &shop.readback)?;
+    let mut groups = Groups::start(&shop.group_context(), shop.times, &shop.readback)?;
     groups.wait_until_joined(&shop.partitions).await;
     let day = shop.run_workload(options, source, rate, faults, &groups, &mut progress).await?;
-    progress(&Moment::CatchingUp);
+    progress(&ProgressEvent::CatchingUp);
     let reports = groups.finish(&shop.stop_groups, &shop.ledger).await?;
-    progress(&Moment::Verifying);
+    progress(&ProgressEvent::Verifying);
     let unread = shop.verify().await?;
     Ok(shop.report(day, &groups, reports, unread))
 }
 
 /// The requested event rate, lowered so that the input file lasts until all faults are injected.
-fn pace(options: &Options, faults: &[FaultAction]) -> f64 {
+fn effective_rate(options: &Options, faults: &[FaultAction]) -> f64 {
     let rate = f64::from(options.rate);
     let last_fault = faults.iter().map(|fault| fault.at_second).fold(0.0, f64::max);
     match &options.input {
@@ -124,7 +124,7 @@ fn pace(options: &Options, faults: &[FaultAction]) -> f64 {
     }
 }
 
-fn describe(options: &Options, rate: f64) -> String {
+fn describe_event_source(options: &Options, rate: f64) -> String {
     match &options.input {
         Some(plan) => format!(
             "replaying {} from a file at {} per second (no click or cart events)",
@@ -141,22 +141,21 @@ struct Shop {
     settings: Settings,
     run: String,
     clock: RunClock,
-    partitions: Partitions,
+    partitions: PartitionCounts,
     /// For each of the three topics, a map from partition to the offset at which this run's records
     /// begin.
     first_offsets: [BTreeMap<i32, i64>; 3],
-    ledger: Arc<Mutex<Ledger>>,
-    readback: Arc<Mutex<Readback>>,
+    ledger: Arc<Mutex<DeliveryLedger>>,
+    readback: Arc<Mutex<LiveDeliveryCheck>>,
     labels: Arc<Mutex<HashMap<u64, Pattern>>>,
     gaps: SharedGaps,
     stop_groups: Arc<AtomicBool>,
     remarks: Vec<String>,
     labelled: bool,
-    times: Times,
+    times: TimeResolution,
 }
 
-/// The results of the produce phase.
-struct Day {
+struct ProduceResults {
     seconds: f64,
     labels: HashMap<u64, Pattern>,
     faults: Vec<FaultOutcome>,
@@ -176,13 +175,13 @@ impl Shop {
             config: Settings::new(),
         });
         let counts = client::ensure_topics(&options.bootstrap, &topics).await?;
-        let partitions = Partitions([counts[0], counts[1], counts[2]]);
-        let settings = client::prompt_settings(options.session_timeout_ms);
+        let partitions = PartitionCounts([counts[0], counts[1], counts[2]]);
+        let settings = client::fast_failover_settings(options.session_timeout_ms);
         let mut first_offsets = [const { BTreeMap::new() }; 3];
         for topic in Topic::ALL {
             let count = partitions.0[topic.index()];
             first_offsets[topic.index()] =
-                client::log_ends(&options.bootstrap, &settings, topic.name(), count).await?;
+                client::log_end_offsets(&options.bootstrap, &settings, topic.name(), count).await?;
         }
         let unix = UNIX_EPOCH.elapsed().unwrap_or_default();
         let mut remarks = Vec::new();
@@ -194,7 +193,7 @@ impl Shop {
             settings,
             run: format!("{:x}-{:x}", unix.as_millis(), std::process::id()),
             clock: RunClock::start(),
-            gaps: Arc::new(Mutex::new(Gaps::new(partitions.count()))),
+            gaps: Arc::new(Mutex::new(GapTracker::new(partitions.count()))),
             partitions,
             first_offsets,
             ledger: Arc::default(),
@@ -204,14 +203,14 @@ impl Shop {
             remarks,
             labelled: options.input.is_none(),
             times: match &options.input {
-                Some(plan) if plan.summary.days_only => Times::DaysOnly,
-                _ => Times::Exact,
+                Some(plan) if plan.summary.days_only => TimeResolution::DaysOnly,
+                _ => TimeResolution::Exact,
             },
         })
     }
 
-    fn group_setting(&self) -> GroupSetting {
-        GroupSetting {
+    fn group_context(&self) -> GroupContext {
+        GroupContext {
             bootstrap: self.bootstrap.clone(),
             settings: self.settings.clone(),
             run: self.run.clone(),
@@ -228,17 +227,17 @@ impl Shop {
         rate: f64,
         faults: Vec<FaultAction>,
         groups: &Groups,
-        progress: &mut (impl FnMut(&Moment) + Send),
-    ) -> anyhow::Result<Day> {
+        progress: &mut (impl FnMut(&ProgressEvent) + Send),
+    ) -> anyhow::Result<ProduceResults> {
         let opened_us = self.clock.now_us();
         let stop = Arc::new(AtomicBool::new(false));
         let until_us = Arc::new(AtomicU64::new(u64::MAX));
-        let publishing = Publishing {
+        let publishing = PublishTask {
             bootstrap: self.bootstrap.clone(),
             settings: self.settings.clone(),
             run: self.run.clone(),
             partitions: self.partitions.clone(),
-            schedule: Schedule {
+            schedule: SendSchedule {
                 clock: self.clock,
                 first_us: opened_us as f64,
                 interval_us: 1e6 / rate,
@@ -269,17 +268,17 @@ impl Shop {
         seconds.tick().await;
         let mut cancelled = options.cancelled;
         let (mut closing, mut faults_done) = (false, false);
-        let mut live = Live::default();
+        let mut live = RateTracker::default();
         let published = loop {
             tokio::select! {
                 published = &mut publishing => break published,
                 () = &mut cancelled, if !closing => {
                     closing = true;
                     stop.store(true, Ordering::Relaxed);
-                    progress(&Moment::Settling);
+                    progress(&ProgressEvent::Settling);
                 }
                 news = news.recv(), if !faults_done => match news {
-                    Some(news) => progress(&moment_of(news)),
+                    Some(news) => progress(&to_progress_event(news)),
                     None => {
                         faults_done = true;
                         if let Some(seconds) = options.seconds {
@@ -290,20 +289,21 @@ impl Shop {
                     }
                 },
                 _ = seconds.tick() => {
-                    progress(&live.second(self, groups, opened_us));
+                    progress(&live.next_progress_event(self, groups, opened_us));
                     if let Some(on_snapshot) = &options.on_snapshot {
-                        on_snapshot(self.picture(groups, opened_us));
+                        on_snapshot(self.take_snapshot(groups, opened_us));
                     }
                 }
             }
         };
         let seconds = (self.clock.now_us() - opened_us) as f64 / 1e6;
         stop.store(true, Ordering::Relaxed);
-        let gaps = std::mem::replace(&mut *lock(&self.gaps), Gaps::new(self.partitions.count()));
+        let gaps =
+            std::mem::replace(&mut *lock(&self.gaps), GapTracker::new(self.partitions.count()));
         let gaps = gaps.finish(self.clock.now_us());
         // Wait for any running fault to finish, and report its remaining progress events.
         while let Some(news) = news.recv().await {
-            progress(&moment_of(news));
+            progress(&to_progress_event(news));
         }
         let faults = breaking
             .join_next()
@@ -313,13 +313,13 @@ impl Shop {
         let published = published.context("the producer task panicked")?;
         let stopped = published.err().map(|error| format!("{error:#}"));
         let labels = std::mem::take(&mut *lock(&self.labels));
-        Ok(Day { seconds, labels, faults, gaps, stopped, cancelled: closing })
+        Ok(ProduceResults { seconds, labels, faults, gaps, stopped, cancelled: closing })
     }
 
-    fn picture(&self, groups: &Groups, opened_us: u64) -> Picture {
+    fn take_snapshot(&self, groups: &Groups, opened_us: u64) -> ShopSnapshot {
         let labels = self.labelled.then_some(&*self.labels);
         let open_us = self.clock.now_us() - opened_us;
-        picture::draw(groups, &self.ledger, &self.readback, labels, open_us)
+        picture::take_snapshot(groups, &self.ledger, &self.readback, labels, open_us)
     }
 
     /// Reads back the records that this run produced to every partition. Returns messages that name
@@ -331,19 +331,19 @@ impl Shop {
             // All three topics must be read by one deadline, but allow each at least
             // `TOPIC_LIMIT_MIN`, even if an earlier topic used up the time.
             let limit = deadline.saturating_duration_since(Instant::now()).max(TOPIC_LIMIT_MIN);
-            let ends = lock(&self.ledger).ends(topic);
-            let extents: BTreeMap<i32, Extent> = self.first_offsets[topic.index()]
+            let ends = lock(&self.ledger).acknowledged_end_offsets(topic);
+            let extents: BTreeMap<i32, ReadRange> = self.first_offsets[topic.index()]
                 .iter()
                 .map(|(partition, first)| {
                     let expected_end = ends.get(partition).copied().unwrap_or(*first);
-                    (*partition, Extent { from: Some(*first), expected_end })
+                    (*partition, ReadRange { from: Some(*first), expected_end })
                 })
                 .collect();
             let config = client::config(&self.bootstrap, &self.settings);
             let (ledger, run) = (Arc::clone(&self.ledger), self.run.clone());
             let end = tokio::task::spawn_blocking(move || {
                 final_read::read_topic(config, topic.name(), &extents, limit, |message| {
-                    let published: Option<Published> =
+                    let published: Option<PublishedEvent> =
                         message.payload().and_then(|payload| serde_json::from_slice(payload).ok());
                     if published.as_ref().is_some_and(|published| published.run != run) {
                         return;
@@ -353,13 +353,14 @@ impl Shop {
                         partition: message.partition(),
                         offset: message.offset(),
                     };
-                    lock(&ledger).found(published.map(|published| published.sequence), place);
+                    lock(&ledger)
+                        .record_read_back(published.map(|published| published.sequence), place);
                 })
             })
             .await
             .context("the verification task panicked")??;
-            if let ReadEnd::Partial { partitions, last_error } = end {
-                lock(&self.ledger).leave_unread(topic, &partitions);
+            if let ReadOutcome::Partial { partitions, last_error } = end {
+                lock(&self.ledger).mark_unread(topic, &partitions);
                 let why = last_error.map(|error| format!(": {error}")).unwrap_or_default();
                 unread.push(format!(
                     "cannot read partitions {partitions:?} of {} to the end{why}",
@@ -372,18 +373,19 @@ impl Shop {
 
     fn report(
         self,
-        day: Day,
+        day: ProduceResults,
         groups: &Groups,
         group_reports: Vec<GroupReport>,
         unread: Vec<String>,
     ) -> Report {
         let ledger = lock(&self.ledger);
-        let mut analytics = groups.analytics.with_core(|desk| desk.analytics.report(day.seconds));
-        if self.times == Times::DaysOnly {
+        let mut analytics =
+            groups.analytics.with_processor(|processor| processor.analytics.report(day.seconds));
+        if self.times == TimeResolution::DaysOnly {
             analytics.busiest_hour = None;
         }
-        let evidence = Evidence {
-            balance: ledger.balance(),
+        let evidence = Observations {
+            balance: ledger.totals(),
             seconds: day.seconds,
             stopped: day.stopped,
             cancelled: day.cancelled,
@@ -394,18 +396,18 @@ impl Shop {
             partition_name: &|slot| self.partitions.name(slot),
             groups: group_reports,
             analytics,
-            recommendations: groups.recommendations.with_core(Recommendations::report),
-            flagged: groups.fraud.with_core(FraudDesk::flagged_purchases),
+            recommendations: groups.recommendations.with_processor(Recommendations::report),
+            flagged: groups.fraud.with_processor(FraudProcessor::flagged_purchases),
             labels: self.labelled.then_some(&day.labels),
             is_acknowledged: &|sequence| ledger.is_acknowledged(sequence),
             client: producer_settings(&self.settings),
             remarks: self.remarks.clone(),
         };
-        evidence.judge()
+        evidence.into_report()
     }
 }
 
-fn input_remarks(plan: &input::Plan) -> Vec<String> {
+fn input_remarks(plan: &input::ReplayPlan) -> Vec<String> {
     let summary = &plan.summary;
     let mut remarks = vec![format!(
         "read {} as {}; columns: {}",
@@ -437,11 +439,11 @@ fn input_remarks(plan: &input::Plan) -> Vec<String> {
     remarks
 }
 
-fn moment_of(news: FaultEvent) -> Moment {
+fn to_progress_event(news: FaultEvent) -> ProgressEvent {
     match news {
-        FaultEvent::Begins { name, at_second } => Moment::FaultBegins { name, at_second },
+        FaultEvent::Begins { name, at_second } => ProgressEvent::FaultBegins { name, at_second },
         FaultEvent::Ends(outcome) => {
-            Moment::FaultEnds { name: outcome.name, outcome: outcome.result }
+            ProgressEvent::FaultEnds { name: outcome.name, outcome: outcome.result }
         }
     }
 }
@@ -449,29 +451,34 @@ fn moment_of(news: FaultEvent) -> Moment {
 /// The event totals as of the previous progress update, from which the per-second rates are
 /// computed.
 #[derive(Default)]
-struct Live {
+struct RateTracker {
     acknowledged: u64,
     analysed: u64,
 }
 
-impl Live {
-    fn second(&mut self, shop: &Shop, groups: &Groups, opened_us: u64) -> Moment {
+impl RateTracker {
+    fn next_progress_event(
+        &mut self,
+        shop: &Shop,
+        groups: &Groups,
+        opened_us: u64,
+    ) -> ProgressEvent {
         let now_us = shop.clock.now_us();
         let acknowledged = lock(&shop.ledger).acknowledged();
         let (analysed, revenue, revenue_per_minute, abandonment) =
-            groups.analytics.with_core(|desk| {
-                let analytics = &desk.analytics;
+            groups.analytics.with_processor(|processor| {
+                let analytics = &processor.analytics;
                 (
-                    analytics.events(),
+                    analytics.event_count(),
                     analytics.revenue(),
                     analytics.revenue_per_minute_now(now_us / 1_000_000),
-                    analytics.abandonment(),
+                    analytics.cart_abandonment_rate(),
                 )
             });
-        let (flagged, last_alert) = groups
-            .fraud
-            .with_core(|desk| (desk.detector.flagged(), desk.last_alerts.front().cloned()));
-        let snapshot = Snapshot {
+        let (flagged, last_alert) = groups.fraud.with_processor(|processor| {
+            (processor.detector.purchases_flagged(), processor.last_alerts.front().cloned())
+        });
+        let snapshot = ProgressStats {
             second: (now_us - opened_us) / 1_000_000,
             acknowledged_per_second: acknowledged - self.acknowledged,
             analysed_per_second: analysed - self.analysed,
@@ -480,9 +487,9 @@ impl Live {
             abandonment,
             flagged,
             last_alert,
-            waiting_ms: lock(&shop.gaps).waiting_ms(now_us),
+            waiting_ms: lock(&shop.gaps).ongoing_gap_ms(now_us),
         };
-        *self = Live { acknowledged, analysed };
-        Moment::Second(snapshot)
+        *self = RateTracker { acknowledged, analysed };
+        ProgressEvent::Stats(snapshot)
     }
 }

@@ -8,16 +8,16 @@ use locks::lock;
 use serde::Serialize;
 
 use crate::analytics::Analytics;
-use crate::event::{Action, Event, Published};
+use crate::event::{Action, Event, PublishedEvent};
 use crate::ledger::RecordPosition;
-use crate::readback::Readback;
+use crate::readback::LiveDeliveryCheck;
 
 /// How many recent events are shown.
 const LAST_EVENTS: usize = 6;
 
 /// A customer's action, formatted for display.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Happening {
+pub struct RecentAction {
     /// The customer ID.
     pub customer: String,
     /// The action's verb: `looked at`, `put into the cart` or `bought`.
@@ -27,34 +27,39 @@ pub struct Happening {
 }
 
 /// The shop's sales statistics, plus the recent customer actions that the web console shows.
-pub(crate) struct SalesDesk {
+pub(crate) struct SalesProcessor {
     pub analytics: Analytics,
-    readback: Arc<Mutex<Readback>>,
+    readback: Arc<Mutex<LiveDeliveryCheck>>,
     /// The latest customer actions, the newest first.
-    pub last: VecDeque<Happening>,
+    pub last: VecDeque<RecentAction>,
     /// Customer and product of the last purchase.
     pub buyer: Option<(String, String)>,
 }
 
-impl SalesDesk {
-    pub(crate) fn new(readback: Arc<Mutex<Readback>>) -> Self {
+impl SalesProcessor {
+    pub(crate) fn new(readback: Arc<Mutex<LiveDeliveryCheck>>) -> Self {
         Self { analytics: Analytics::new(), readback, last: VecDeque::new(), buyer: None }
     }
 
-    pub(crate) fn observe(&mut self, published: &Published, place: RecordPosition, second: u64) {
+    pub(crate) fn observe(
+        &mut self,
+        published: &PublishedEvent,
+        place: RecordPosition,
+        second: u64,
+    ) {
         self.analytics.observe(&published.event, second);
-        lock(&self.readback).read(published.sequence, place);
+        lock(&self.readback).record_consumed(published.sequence, place);
         if let Action::Transaction { items, .. } = &published.event.action
             && let Some(first) = items.first().filter(|it| !it.product.is_empty())
         {
             self.buyer = Some((published.event.customer.clone(), first.product.clone()));
         }
-        self.last.push_front(Happening::of(&published.event));
+        self.last.push_front(RecentAction::of(&published.event));
         self.last.truncate(LAST_EVENTS);
     }
 }
 
-impl Happening {
+impl RecentAction {
     fn of(event: &Event) -> Self {
         let (did, what) = match &event.action {
             Action::Click { product } => ("looked at", product.clone()),

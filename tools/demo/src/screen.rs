@@ -7,11 +7,11 @@ use client::words::plural;
 
 use crate::report::thousands;
 
-/// A progress event, displayed as one line.
+/// Displayed as one line.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Moment {
+pub enum ProgressEvent {
     /// The run starts.
-    Opens {
+    Starting {
         bootstrap: String,
         /// Partitions over all three topics.
         partitions: usize,
@@ -19,7 +19,7 @@ pub enum Moment {
         source: String,
     },
     /// The statistics that are reported once per second.
-    Second(Snapshot),
+    Stats(ProgressStats),
     /// A fault begins.
     FaultBegins {
         name: String,
@@ -42,7 +42,7 @@ pub enum Moment {
 
 /// The shop statistics shown in each second's progress line.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Snapshot {
+pub struct ProgressStats {
     /// Seconds since the run started.
     pub second: u64,
     /// Events acknowledged in the last second.
@@ -66,34 +66,34 @@ pub struct Snapshot {
 /// The minimum duration of a write stall that is shown in the progress output.
 const WAITING_WORTH_TELLING_MS: u64 = 500;
 
-impl fmt::Display for Moment {
+impl fmt::Display for ProgressEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Moment::Opens { bootstrap, partitions, source } => write!(
+            ProgressEvent::Starting { bootstrap, partitions, source } => write!(
                 f,
                 "Starting the shop on {bootstrap}: 3 topics, {}, 3 consumer groups; {source}",
                 plural(partitions, "partition")
             ),
-            Moment::Second(snapshot) => snapshot.fmt(f),
-            Moment::FaultBegins { name, at_second } => {
+            ProgressEvent::Stats(snapshot) => snapshot.fmt(f),
+            ProgressEvent::FaultBegins { name, at_second } => {
                 write!(f, "[{at_second:>4.0} s] *** {name}")
             }
-            Moment::FaultEnds { name, outcome: Ok(words) } => {
+            ProgressEvent::FaultEnds { name, outcome: Ok(words) } => {
                 write!(f, "         {name}: {words}")
             }
-            Moment::FaultEnds { name, outcome: Err(problem) } => {
+            ProgressEvent::FaultEnds { name, outcome: Err(problem) } => {
                 write!(f, "         fault '{name}' failed: {problem}")
             }
-            Moment::Settling => {
+            ProgressEvent::Settling => {
                 f.write_str("Stopping the shop; waiting for outstanding acknowledgements")
             }
-            Moment::CatchingUp => f.write_str("Waiting for the consumer groups to catch up"),
-            Moment::Verifying => f.write_str("Verifying all partitions"),
+            ProgressEvent::CatchingUp => f.write_str("Waiting for the consumer groups to catch up"),
+            ProgressEvent::Verifying => f.write_str("Verifying all partitions"),
         }
     }
 }
 
-impl fmt::Display for Snapshot {
+impl fmt::Display for ProgressStats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -118,8 +118,8 @@ impl fmt::Display for Snapshot {
     }
 }
 
-/// Prints progress events. On a terminal, each per-second line overwrites the previous one.
-pub struct Screen<W> {
+/// On a terminal, each per-second line overwrites the previous one.
+pub struct ProgressPrinter<W> {
     out: W,
     /// The terminal width. `None` if the output is not a terminal, in which case no line is
     /// overwritten.
@@ -127,22 +127,22 @@ pub struct Screen<W> {
     line_open: bool,
 }
 
-impl<W: Write> Screen<W> {
+impl<W: Write> ProgressPrinter<W> {
     /// Creates a progress printer. `columns` is the terminal width, or `None` if `out` is not a
     /// terminal.
-    pub fn new(out: W, columns: Option<usize>) -> Screen<W> {
-        Screen { out, columns, line_open: false }
+    pub fn new(out: W, columns: Option<usize>) -> ProgressPrinter<W> {
+        ProgressPrinter { out, columns, line_open: false }
     }
 
     /// Prints a progress event. Write errors are ignored, so that a closed output does not stop the
     /// run.
-    pub fn show(&mut self, moment: &Moment) {
-        let _ = self.try_show(moment);
+    pub fn show(&mut self, event: &ProgressEvent) {
+        let _ = self.try_show(event);
     }
 
-    fn try_show(&mut self, moment: &Moment) -> std::io::Result<()> {
-        let passing = matches!(moment, Moment::Second(_));
-        let line = text::escape(&moment.to_string()).into_owned();
+    fn try_show(&mut self, event: &ProgressEvent) -> std::io::Result<()> {
+        let passing = matches!(event, ProgressEvent::Stats(_));
+        let line = text::escape(&event.to_string()).into_owned();
         match self.columns {
             Some(columns) if passing => {
                 let cut: String = line.chars().take(columns.saturating_sub(1)).collect();
@@ -164,8 +164,8 @@ impl<W: Write> Screen<W> {
 mod tests {
     use super::*;
 
-    fn second(second: u64) -> Moment {
-        Moment::Second(Snapshot {
+    fn stats_event(second: u64) -> ProgressEvent {
+        ProgressEvent::Stats(ProgressStats {
             second,
             acknowledged_per_second: 1000,
             analysed_per_second: 990,
@@ -179,21 +179,21 @@ mod tests {
     }
 
     #[test]
-    fn a_second_says_what_matters() {
+    fn the_progress_line_shows_rates_revenue_alerts_and_stalls() {
         assert_eq!(
-            second(3).to_string(),
+            stats_event(3).to_string(),
             "[   3 s]  1,000 events/s,    990 processed | revenue 1,234, 60 per minute | abandoned carts \
              60 % | 2 alerts, last: customer-1 paid 5.00: at night | writes stalled for 700 ms"
         );
     }
 
     #[test]
-    fn seconds_replace_each_other_on_a_terminal_only() {
-        let mut plain = Screen::new(Vec::new(), None);
-        let mut terminal = Screen::new(Vec::new(), Some(20));
-        for moment in [second(1), second(2), Moment::Settling] {
-            plain.show(&moment);
-            terminal.show(&moment);
+    fn progress_lines_overwrite_each_other_only_on_a_terminal() {
+        let mut plain = ProgressPrinter::new(Vec::new(), None);
+        let mut terminal = ProgressPrinter::new(Vec::new(), Some(20));
+        for event in [stats_event(1), stats_event(2), ProgressEvent::Settling] {
+            plain.show(&event);
+            terminal.show(&event);
         }
         assert_eq!(String::from_utf8(plain.out).unwrap().lines().count(), 3);
         let terminal = String::from_utf8(terminal.out).unwrap();

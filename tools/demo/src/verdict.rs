@@ -7,9 +7,9 @@ use lab::gap::PhaseGap;
 
 use crate::analytics::AnalyticsReport;
 use crate::fault::FaultOutcome;
-use crate::fraud::Trace;
+use crate::fraud::FraudSignal;
 use crate::group::GroupReport;
-use crate::ledger::Balance;
+use crate::ledger::DeliveryTotals;
 use crate::recommendations::RecommendationsReport;
 use crate::report::{FaultReport, FraudReport, Report, Verdict};
 use crate::shoppers::Pattern;
@@ -18,12 +18,11 @@ use crate::shoppers::Pattern;
 pub(crate) struct FlaggedPurchases {
     pub sequences: Vec<u64>,
     pub judged: u64,
-    pub traces: BTreeMap<Trace, u64>,
+    pub traces: BTreeMap<FraudSignal, u64>,
 }
 
-/// The data collected during a run.
-pub(crate) struct Evidence<'a> {
-    pub balance: Balance,
+pub(crate) struct Observations<'a> {
+    pub balance: DeliveryTotals,
     pub seconds: f64,
     /// The error message, if the producer task stopped early because of an error.
     pub stopped: Option<String>,
@@ -46,12 +45,12 @@ pub(crate) struct Evidence<'a> {
     pub remarks: Vec<String>,
 }
 
-impl Evidence<'_> {
+impl Observations<'_> {
     /// Computes the verdict and builds the report.
-    pub(crate) fn judge(mut self) -> Report {
+    pub(crate) fn into_report(mut self) -> Report {
         let faults = self.fault_reports();
-        let broken = self.broken(&faults);
-        let unsure = self.unsure(&faults);
+        let broken = self.violations(&faults);
+        let unsure = self.inconclusive_reasons(&faults);
         let verdict = match (broken.is_empty(), unsure.is_empty()) {
             (false, _) => Verdict::Fail,
             (true, false) => Verdict::Unknown,
@@ -111,7 +110,7 @@ impl Evidence<'_> {
     }
 
     /// Describes each guarantee that the run violated, such as lost or duplicated events.
-    fn broken(&self, faults: &[FaultReport]) -> Vec<String> {
+    fn violations(&self, faults: &[FaultReport]) -> Vec<String> {
         let balance = &self.balance;
         let mut broken = Vec::new();
         for (count, words) in [
@@ -134,13 +133,13 @@ impl Evidence<'_> {
         // Count group lag as a failure only if all partitions were readable, because otherwise the
         // groups could not catch up.
         if self.unread.is_empty() {
-            broken.extend(self.groups_behind());
+            broken.extend(self.describe_lagging_groups());
         }
         broken.extend(self.stopped.iter().map(|why| format!("the producer stopped early: {why}")));
         broken
     }
 
-    fn groups_behind(&self) -> impl Iterator<Item = String> {
+    fn describe_lagging_groups(&self) -> impl Iterator<Item = String> {
         self.groups.iter().filter(|group| group.behind > 0).map(|group| {
             let error = group.last_error.as_ref().map(|error| format!(": {error}"));
             format!(
@@ -154,10 +153,10 @@ impl Evidence<'_> {
 
     /// Lists the reasons why the run is inconclusive, such as unreadable partitions or faults that
     /// could not be injected.
-    fn unsure(&self, faults: &[FaultReport]) -> Vec<String> {
+    fn inconclusive_reasons(&self, faults: &[FaultReport]) -> Vec<String> {
         let mut unsure = self.unread.clone();
         if !self.unread.is_empty() {
-            unsure.extend(self.groups_behind());
+            unsure.extend(self.describe_lagging_groups());
         }
         if self.balance.acknowledged == 0 {
             unsure.push("no events were acknowledged".to_owned());
@@ -197,13 +196,13 @@ impl Evidence<'_> {
         }
         let frauds: u64 = by_pattern.values().map(|(frauds, _)| frauds).sum();
         let found: u64 = by_pattern.values().map(|(_, found)| found).sum();
-        report.precision = share(hits as u64, flagged_set.len() as u64);
-        report.recall = share(found, frauds);
+        report.precision = ratio(hits as u64, flagged_set.len() as u64);
+        report.recall = ratio(found, frauds);
         report.frauds = Some(frauds);
         report.recall_by_pattern = Some(
             by_pattern
                 .into_iter()
-                .filter_map(|(pattern, (frauds, found))| Some((pattern, share(found, frauds)?)))
+                .filter_map(|(pattern, (frauds, found))| Some((pattern, ratio(found, frauds)?)))
                 .collect(),
         );
         report
@@ -211,7 +210,7 @@ impl Evidence<'_> {
 }
 
 /// A ratio rounded to three decimals. `None` if `whole` is zero.
-fn share(part: u64, whole: u64) -> Option<f64> {
+fn ratio(part: u64, whole: u64) -> Option<f64> {
     (whole > 0).then(|| (part as f64 / whole as f64 * 1000.0).round() / 1000.0)
 }
 
@@ -238,15 +237,15 @@ mod tests {
         }
     }
 
-    fn judge(change: impl FnOnce(&mut Evidence<'_>)) -> Report {
+    fn report_with(change: impl FnOnce(&mut Observations<'_>)) -> Report {
         let labels = HashMap::from([
             (1, Pattern::Night),
             (2, Pattern::Velocity),
             (3, Pattern::Velocity),
             (9, Pattern::Night),
         ]);
-        let mut evidence = Evidence {
-            balance: Balance { acknowledged: 5, consumed: 5, ..Balance::default() },
+        let mut evidence = Observations {
+            balance: DeliveryTotals { acknowledged: 5, consumed: 5, ..DeliveryTotals::default() },
             seconds: 10.04,
             stopped: None,
             cancelled: false,
@@ -270,12 +269,12 @@ mod tests {
             remarks: Vec::new(),
         };
         change(&mut evidence);
-        evidence.judge()
+        evidence.into_report()
     }
 
     #[test]
-    fn a_clean_run_passes_with_honest_figures() {
-        let report = judge(|_| {});
+    fn a_clean_run_passes_and_reports_its_gap_precision_and_recall() {
+        let report = report_with(|_| {});
         assert_eq!((report.verdict, report.reasons.len()), (Verdict::Pass, 0));
         let fault = &report.faults[0];
         assert_eq!((fault.write_gap_ms, fault.partition.as_deref()), (143, Some("topic-2")));
@@ -292,15 +291,15 @@ mod tests {
     }
 
     #[test]
-    fn nobody_knows_the_frauds_of_a_users_file() {
-        let json = serde_json::to_value(judge(|evidence| evidence.labels = None)).unwrap();
+    fn precision_and_recall_are_null_without_fraud_labels() {
+        let json = serde_json::to_value(report_with(|evidence| evidence.labels = None)).unwrap();
         assert_eq!(json["fraud"]["flagged"], 3);
         assert!(json["fraud"]["precision"].is_null() && json["fraud"]["recall"].is_null());
     }
 
     #[test]
-    fn every_broken_promise_fails() {
-        let breaks: [fn(&mut Evidence<'_>); 7] = [
+    fn every_violated_guarantee_fails_the_run() {
+        let breaks: [fn(&mut Observations<'_>); 7] = [
             |evidence| evidence.balance.lost = 1,
             |evidence| evidence.balance.duplicated = 1,
             |evidence| evidence.balance.misplaced = 1,
@@ -318,14 +317,14 @@ mod tests {
             },
         ];
         for change in breaks {
-            let report = judge(change);
+            let report = report_with(change);
             assert_eq!((report.verdict, report.reasons.len()), (Verdict::Fail, 1), "{report}");
         }
     }
 
     #[test]
-    fn faults_that_were_not_to_be_are_no_reason_to_doubt() {
-        let report = judge(|evidence| {
+    fn faults_skipped_by_cancellation_do_not_prevent_a_pass() {
+        let report = report_with(|evidence| {
             let mut later = fault("second kill", Err("the demo ended before the fault was due"));
             later.begun = false;
             evidence.faults.push(later);
@@ -336,10 +335,10 @@ mod tests {
     }
 
     #[test]
-    fn what_could_not_be_checked_is_unknown_and_a_broken_promise_weighs_more() {
-        let unsure: [fn(&mut Evidence<'_>); 3] = [
+    fn an_unverifiable_run_is_unknown_unless_a_guarantee_was_violated() {
+        let unsure: [fn(&mut Observations<'_>); 3] = [
             |evidence| evidence.unread.push("partition 3".to_owned()),
-            |evidence| evidence.balance = Balance::default(),
+            |evidence| evidence.balance = DeliveryTotals::default(),
             |evidence| {
                 evidence.faults = vec![fault("kill", Err("no such broker"))];
                 evidence.faults[0].begun = false;
@@ -347,10 +346,10 @@ mod tests {
             },
         ];
         for change in unsure {
-            let report = judge(change);
+            let report = report_with(change);
             assert_eq!((report.verdict, report.reasons.len()), (Verdict::Unknown, 1), "{report}");
         }
-        let both = judge(|evidence| {
+        let both = report_with(|evidence| {
             evidence.unread.push("partition 3".to_owned());
             evidence.balance.lost = 1;
         });

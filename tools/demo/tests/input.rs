@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use demo::input::{self, DateOrder, DecimalMark, Hints, Plan};
+use demo::input::{self, DateOrder, DecimalMark, FormatHints, ReplayPlan};
 use demo::{Action, Analytics, Event};
 use tempfile::NamedTempFile;
 
@@ -12,20 +12,21 @@ fn file(bytes: &[u8]) -> NamedTempFile {
     file
 }
 
-fn plan(text: &str, map: Option<&str>) -> Plan {
-    input::inspect(file(text.as_bytes()).path(), Hints { map, ..Hints::default() }).unwrap()
+fn plan(text: &str, map: Option<&str>) -> ReplayPlan {
+    input::inspect(file(text.as_bytes()).path(), FormatHints { map, ..FormatHints::default() })
+        .unwrap()
 }
 
 fn events(text: &str, map: Option<&str>) -> Vec<Event> {
     let file = file(text.as_bytes());
-    let plan = input::inspect(file.path(), Hints { map, ..Hints::default() }).unwrap();
+    let plan = input::inspect(file.path(), FormatHints { map, ..FormatHints::default() }).unwrap();
     let events: Vec<Event> = plan.replay().unwrap().map(Result::unwrap).collect();
     assert_eq!(events.len() as u64, plan.summary.purchases);
     events
 }
 
 fn error(text: &str, map: Option<&str>) -> String {
-    input::inspect(file(text.as_bytes()).path(), Hints { map, ..Hints::default() })
+    input::inspect(file(text.as_bytes()).path(), FormatHints { map, ..FormatHints::default() })
         .unwrap_err()
         .to_string()
 }
@@ -46,7 +47,7 @@ C536379,D,Discount,-1,12/1/2010 9:41,27.50,14527.0,United Kingdom
 ";
 
 #[test]
-fn the_online_retail_data_is_recognised_as_it_is() {
+fn the_online_retail_data_set_is_read_without_a_column_mapping() {
     let events = events(RETAIL, None);
     assert_eq!(events.len(), 3);
     assert_eq!(basket(&events[0]), (vec![("HOLDER, WHITE", 6.0), ("METAL LANTERN", 6.0)], 35.64));
@@ -68,7 +69,7 @@ fn a_column_of_unit_prices_mapped_to_the_amount_stays_a_unit_price() {
 }
 
 #[test]
-fn columns_of_any_name_can_be_mapped_and_order_is_not_needed() {
+fn columns_of_any_name_can_be_mapped_and_the_order_id_is_optional() {
     let text = "quem;quando;oque;quanto;total\n\
                 ana;2024-05-01 10:00:00;caneca;2;19,80\n\
                 ana;2024-05-01 10:00:00;prato;1;30,00\n\
@@ -80,7 +81,7 @@ fn columns_of_any_name_can_be_mapped_and_order_is_not_needed() {
 }
 
 #[test]
-fn a_file_without_products_is_a_file_of_purchases() {
+fn a_file_without_a_product_column_still_yields_purchases() {
     let text = "client,date,total\nana,2024-05-01,5\nrui,2024-05-02,7\n";
     let events = events(text, None);
     assert_eq!(basket(&events[1]), (vec![("", 1.0)], 7.0));
@@ -106,7 +107,7 @@ fn ndjson_is_read_by_its_keys() {
 }
 
 #[test]
-fn a_mistake_is_named_with_its_line_and_column() {
+fn a_parse_error_names_its_line_and_column() {
     let head = "customer,time,product,quantity,amount\nana,2024-05-01,mug,1,5\n";
     for (row, expected) in [
         ("rui,2024-05-02,mug,two,5\n", ["line 3", "'two'", "quantity"]),
@@ -124,18 +125,19 @@ fn a_mistake_is_named_with_its_line_and_column() {
 }
 
 #[test]
-fn missing_columns_and_files_are_named_with_the_remedy() {
+fn errors_for_missing_columns_and_files_explain_the_fix() {
     let missing = error("a,b\n1,2\n", None);
     assert!(missing.contains("--map customer=COLUMN") && missing.contains("a, b"), "{missing}");
     let unknown = error("customer,time,product,amount\na,2024-05-01,x,1\n", Some("time=when"));
     assert!(unknown.contains("no such column"), "{unknown}");
-    let gone =
-        input::inspect("no/such/file.csv".as_ref(), Hints::default()).unwrap_err().to_string();
+    let gone = input::inspect("no/such/file.csv".as_ref(), FormatHints::default())
+        .unwrap_err()
+        .to_string();
     assert!(gone.contains("no/such/file.csv"), "{gone}");
 }
 
 #[test]
-fn files_without_purchases_are_refused() {
+fn files_without_purchases_are_rejected() {
     assert!(error("", None).contains("empty"));
     assert!(error("customer,time,product,amount\n", None).contains("no row"));
     assert!(
@@ -148,21 +150,21 @@ fn older_encodings_and_byte_order_marks_are_read() {
     let mut bytes = b"\xef\xbb\xbfcustomer,time,product,amount\na,2024-05-01,caf".to_vec();
     bytes.extend_from_slice(b"\xe9,2\n");
     let file = file(&bytes);
-    let events: Vec<Event> = input::inspect(file.path(), Hints::default())
+    let events: Vec<Event> = input::inspect(file.path(), FormatHints::default())
         .unwrap()
         .replay()
         .unwrap()
         .map(Result::unwrap)
         .collect();
     assert_eq!(basket(&events[0]).0, [("café", 1.0)]);
-    assert!(input::inspect(file.path(), Hints::default()).unwrap().summary.days_only);
+    assert!(input::inspect(file.path(), FormatHints::default()).unwrap().summary.days_only);
 }
 
 /// 2024-03-01 00:00 UTC
 const MARCH_1_MS: i64 = 1_709_251_200_000;
 
 /// The product, the amount and the minutes after [`MARCH_1_MS`] of each purchase.
-fn sales(bytes: &[u8], hints: Hints<'_>) -> Vec<(String, f64, i64)> {
+fn sales(bytes: &[u8], hints: FormatHints<'_>) -> Vec<(String, f64, i64)> {
     let file = file(bytes);
     let sale = |event: Result<Event, _>| {
         let event = event.unwrap();
@@ -190,12 +192,12 @@ fn a_sale_is_read_however_the_file_is_laid_out() {
     ];
     for bytes in saved {
         let text = String::from_utf8_lossy(&bytes);
-        assert_eq!(sales(&bytes, Hints::default()), [("Mug".into(), 2.5, 0)], "{text}");
+        assert_eq!(sales(&bytes, FormatHints::default()), [("Mug".into(), 2.5, 0)], "{text}");
     }
 }
 
 #[test]
-fn names_keep_their_letters() {
+fn product_names_keep_non_ascii_characters_and_quotes() {
     let head = "customer,date,product,amount\n1,2024-03-01,";
     for (bytes, name) in [
         (&b"Children\x92s mug \x80"[..], "Children’s mug €"),
@@ -204,16 +206,16 @@ fn names_keep_their_letters() {
         (b"\"a\r\n\r\nb\"", "a\n\nb"),
     ] {
         let bytes = [head.as_bytes(), bytes, b",2\n"].concat();
-        assert_eq!(sales(&bytes, Hints::default())[0].0, name);
+        assert_eq!(sales(&bytes, FormatHints::default())[0].0, name);
     }
 }
 
 #[test]
-fn all_rows_decide_the_decimal_mark_of_a_column() {
+fn the_decimal_mark_of_a_column_is_inferred_from_all_rows() {
     let amounts = |rows: &[&str], decimal_mark| {
         let rows = rows.iter().enumerate().map(|(id, row)| format!("{id};2024-03-01;{row}\n"));
         let text = format!("customer;date;quantity;price\n{}", rows.collect::<String>());
-        let sales = sales(text.as_bytes(), Hints { decimal_mark, ..Hints::default() });
+        let sales = sales(text.as_bytes(), FormatHints { decimal_mark, ..FormatHints::default() });
         sales.into_iter().map(|sale| sale.1).collect::<Vec<_>>()
     };
     assert_eq!(amounts(&["1000;0,125", "2;2,50"], None), [125.0, 5.0]);
@@ -225,15 +227,15 @@ fn all_rows_decide_the_decimal_mark_of_a_column() {
     assert_eq!(amounts(&["1;1.250"], Some(DecimalMark::Point)), [1.25]);
     assert_eq!(amounts(&["1;1.250"], Some(DecimalMark::Comma)), [1250.0]);
     let json = br#"{"customer":1,"date":"2024-03-01","quantity":8,"price":1.125}"#;
-    assert_eq!(sales(json, Hints::default())[0].1, 9.0);
+    assert_eq!(sales(json, FormatHints::default())[0].1, 9.0);
 }
 
 #[test]
-fn all_rows_decide_the_format_of_the_times() {
+fn the_time_format_is_inferred_from_all_rows() {
     let first = |names: &str, times: &[&str], date_order| {
         let rows: String = times.iter().map(|time| format!("1;{time};2\n")).collect();
         let text = format!("customer;{names};amount\n{rows}");
-        sales(text.as_bytes(), Hints { date_order, ..Hints::default() })[0].2
+        sales(text.as_bytes(), FormatHints { date_order, ..FormatHints::default() })[0].2
     };
     let morning = 8 * 60 + 26;
     assert_eq!(first("date", &["01.03.2024 08:26:00"], None), morning);

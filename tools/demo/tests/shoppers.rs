@@ -4,34 +4,36 @@
 use std::collections::{BTreeMap, HashMap};
 
 use demo::{
-    Action, Analytics, Detector, FRAUD_SHARE, Pattern, Planned, Recommendations, Shoppers, Times,
-    Topic,
+    Action, Analytics, Detector, FRAUD_SHARE, LabelledEvent, Pattern, Recommendations,
+    ShopperGenerator, TimeResolution, Topic,
 };
 
 const EVENTS: usize = 30_000;
 
-fn day(seed: u64) -> Vec<Planned> {
-    Shoppers::new(seed, EVENTS as u64).take(EVENTS).collect()
+fn generate_events(seed: u64) -> Vec<LabelledEvent> {
+    ShopperGenerator::new(seed, EVENTS as u64).take(EVENTS).collect()
 }
 
-fn purchases(day: &[Planned]) -> impl Iterator<Item = &Planned> {
+fn purchases(day: &[LabelledEvent]) -> impl Iterator<Item = &LabelledEvent> {
     day.iter().filter(|planned| planned.event.topic() == Topic::Transactions)
 }
 
 #[test]
-fn the_same_seed_makes_the_same_day_and_another_seed_another() {
-    assert_eq!(day(1), day(1));
-    assert_ne!(day(1), day(2));
+fn generated_events_are_determined_by_the_seed() {
+    assert_eq!(generate_events(1), generate_events(1));
+    assert_ne!(generate_events(1), generate_events(2));
 }
 
 #[test]
 fn time_never_runs_backwards() {
-    assert!(day(3).windows(2).all(|pair| pair[0].event.time_ms <= pair[1].event.time_ms));
+    assert!(
+        generate_events(3).windows(2).all(|pair| pair[0].event.time_ms <= pair[1].event.time_ms)
+    );
 }
 
 #[test]
-fn visits_end_in_fewer_carts_and_fewer_purchases() {
-    let day = day(4);
+fn clicks_outnumber_cart_additions_which_outnumber_purchases() {
+    let day = generate_events(4);
     let count = |topic| day.iter().filter(|planned| planned.event.topic() == topic).count();
     let (clicks, carts, purchases) =
         (count(Topic::Clicks), count(Topic::CartAdditions), count(Topic::Transactions));
@@ -44,7 +46,7 @@ fn visits_end_in_fewer_carts_and_fewer_purchases() {
 #[test]
 fn a_few_products_get_most_of_the_clicks() {
     let mut clicks: HashMap<String, u64> = HashMap::new();
-    for planned in day(5) {
+    for planned in generate_events(5) {
         if let Action::Click { product } = planned.event.action {
             *clicks.entry(product).or_default() += 1;
         }
@@ -58,8 +60,8 @@ fn a_few_products_get_most_of_the_clicks() {
 }
 
 #[test]
-fn fraud_has_its_known_share_and_every_pattern() {
-    let day = day(6);
+fn fraud_occurs_at_the_expected_rate_and_in_every_pattern() {
+    let day = generate_events(6);
     let mut patterns: BTreeMap<Pattern, u64> = BTreeMap::new();
     purchases(&day).filter_map(|p| p.label).for_each(|l| *patterns.entry(l).or_default() += 1);
     let frauds: u64 = patterns.values().sum();
@@ -69,9 +71,9 @@ fn fraud_has_its_known_share_and_every_pattern() {
 }
 
 #[test]
-fn no_record_tells_whether_it_is_fraud() {
-    let day = day(7);
-    let keys = |planned: &Planned| -> Vec<String> {
+fn records_do_not_reveal_their_fraud_label() {
+    let day = generate_events(7);
+    let keys = |planned: &LabelledEvent| -> Vec<String> {
         let value = serde_json::to_value(&planned.event).unwrap();
         value.as_object().unwrap().keys().cloned().collect()
     };
@@ -85,8 +87,8 @@ fn no_record_tells_whether_it_is_fraud() {
 fn the_detector_is_far_better_than_chance_and_not_perfect() {
     let (mut hits, mut flagged, mut frauds) = (0.0, 0.0, 0.0);
     for seed in 100..106 {
-        let mut detector = Detector::new(Times::Exact);
-        for planned in day(seed) {
+        let mut detector = Detector::new(TimeResolution::Exact);
+        for planned in generate_events(seed) {
             let fraud = f64::from(u8::from(planned.label.is_some()));
             let alert = f64::from(u8::from(detector.observe(&planned.event).is_some()));
             frauds += fraud;
@@ -101,7 +103,7 @@ fn the_detector_is_far_better_than_chance_and_not_perfect() {
 
 #[test]
 fn analytics_finds_the_carts_that_were_really_abandoned() {
-    let mut shoppers = Shoppers::new(8, EVENTS as u64);
+    let mut shoppers = ShopperGenerator::new(8, EVENTS as u64);
     let mut analytics = Analytics::new();
     let mut revenue = 0.0;
     for planned in shoppers.by_ref().take(EVENTS) {
@@ -121,9 +123,9 @@ fn analytics_finds_the_carts_that_were_really_abandoned() {
 }
 
 #[test]
-fn what_goes_together_is_found() {
+fn products_bought_together_are_recommended() {
     let mut recommendations = Recommendations::new();
-    for planned in day(9) {
+    for planned in generate_events(9) {
         recommendations.observe(&planned.event);
     }
     let report = recommendations.report();

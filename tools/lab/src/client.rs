@@ -34,7 +34,7 @@ pub type Settings = Vec<(String, String)>;
 /// cluster's broker session timeout. The request timeout is one second shorter, because librdkafka
 /// checks timeouts only once a second. The client is then already refreshing its metadata
 /// frequently when the broker is fenced.
-pub fn prompt_settings(session_timeout_ms: u32) -> Settings {
+pub fn fast_failover_settings(session_timeout_ms: u32) -> Settings {
     [
         ("socket.timeout.ms", session_timeout_ms.saturating_sub(1000).max(1000)),
         ("topic.metadata.refresh.interval.ms", 250),
@@ -53,7 +53,7 @@ pub fn prompt_settings(session_timeout_ms: u32) -> Settings {
 pub fn config(bootstrap: &Bootstrap, settings: &Settings) -> ClientConfig {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", bootstrap.to_string());
-    config.extend(bootstrap.credentials.librdkafka());
+    config.extend(bootstrap.credentials.to_librdkafka_settings());
     for (key, value) in settings {
         config.set(key, value);
     }
@@ -66,7 +66,7 @@ const ALIASES: [(&str, &str); 2] =
 
 /// Applies `settings` to a client configuration, overriding a property even if it was set under a
 /// librdkafka alias.
-pub(crate) fn apply(config: &mut ClientConfig, settings: &Settings) {
+pub(crate) fn apply_settings(config: &mut ClientConfig, settings: &Settings) {
     for (key, value) in settings {
         if let Some((one, other)) = ALIASES.iter().find(|(one, other)| one == key || other == key) {
             config.remove(one).remove(other);
@@ -76,9 +76,9 @@ pub(crate) fn apply(config: &mut ClientConfig, settings: &Settings) {
 }
 
 /// The effective settings whose values are not librdkafka's defaults.
-pub(crate) fn non_default(settings: &Settings) -> BTreeMap<String, String> {
+pub(crate) fn non_default_settings(settings: &Settings) -> BTreeMap<String, String> {
     let mut config = ClientConfig::new();
-    apply(&mut config, settings);
+    apply_settings(&mut config, settings);
     // Set `acks` to its default value, because librdkafka reports the defaults of topic-level
     // properties only if at least one such property is set.
     let defaults = ClientConfig::new().set("acks", "all").create_native_config().ok();
@@ -204,8 +204,7 @@ fn wait_for_leaders(admin: &Admin, names: &[String]) -> anyhow::Result<Vec<i32>>
     }
 }
 
-/// The end offset of every partition of a topic.
-pub async fn log_ends(
+pub async fn log_end_offsets(
     bootstrap: &Bootstrap,
     settings: &Settings,
     topic: &str,
@@ -228,8 +227,8 @@ pub async fn log_ends(
     .context("the end offset lookup panicked")?
 }
 
-/// The log start offset of every partition of a topic. Blocks the calling thread.
-pub(crate) fn log_starts(
+/// Blocks the calling thread.
+pub(crate) fn log_start_offsets(
     config: &ClientConfig,
     topic: &str,
     partitions: i32,

@@ -8,10 +8,10 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use cluster::BadDisk;
+use cluster::FaultyDisk;
 use rand::RngExt;
 
-use crate::experiment::Disk;
+use crate::experiment::DiskFault;
 
 /// The extended attribute in which the `disk-faults` library records a file's length at its last
 /// sync.
@@ -23,29 +23,29 @@ const BATCH_PREFIX_BYTES: u64 = 12;
 const PROTECTED_FROM: u64 = 16;
 
 /// Sets or clears a disk's fault.
-pub(crate) fn set(disk: &BadDisk, trouble: Option<Disk>) -> io::Result<()> {
+pub(crate) fn set_fault(disk: &FaultyDisk, trouble: Option<DiskFault>) -> io::Result<()> {
     let word = match trouble {
-        None => return remove(&disk.trouble),
-        Some(Disk::Full) => "full".to_owned(),
-        Some(Disk::ReadOnly) => "read-only".to_owned(),
-        Some(Disk::Failing) => "failing".to_owned(),
-        Some(Disk::Slow { delay_ms }) => format!("slow {delay_ms}"),
+        None => return remove_if_exists(&disk.trouble),
+        Some(DiskFault::Full) => "full".to_owned(),
+        Some(DiskFault::ReadOnly) => "read-only".to_owned(),
+        Some(DiskFault::Failing) => "failing".to_owned(),
+        Some(DiskFault::Slow { delay_ms }) => format!("slow {delay_ms}"),
     };
-    remove(&met(disk))?;
+    remove_if_exists(&triggered_marker_path(disk))?;
     atomic_file::write_unsynced(&disk.trouble, word.as_bytes())
 }
 
 /// Whether the injected disk fault has affected any of the server's IO calls since the fault was
 /// set.
-pub(crate) fn was_noticed(disk: &BadDisk) -> bool {
-    met(disk).exists()
+pub(crate) fn was_fault_triggered(disk: &FaultyDisk) -> bool {
+    triggered_marker_path(disk).exists()
 }
 
-fn met(disk: &BadDisk) -> PathBuf {
+fn triggered_marker_path(disk: &FaultyDisk) -> PathBuf {
     disk.trouble.with_extension("met")
 }
 
-fn remove(path: &Path) -> io::Result<()> {
+fn remove_if_exists(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
@@ -54,9 +54,9 @@ fn remove(path: &Path) -> io::Result<()> {
 
 /// Truncates every file to its synced length, as a power failure would. Returns the bytes lost, or
 /// `None` if the file system has not recorded any synced length.
-pub fn lose_unsynced(disk: &BadDisk) -> io::Result<Option<u64>> {
+pub fn discard_unsynced_data(disk: &FaultyDisk) -> io::Result<Option<u64>> {
     let mut lost = None;
-    for path in files(&disk.data)? {
+    for path in list_files_recursively(&disk.data)? {
         let file = File::options().write(true).open(&path)?;
         let mut text = [0u8; 20];
         let Ok(read) = rustix::fs::fgetxattr(&file, SYNCED, &mut text) else { continue };
@@ -72,13 +72,12 @@ pub fn lose_unsynced(disk: &BadDisk) -> io::Result<Option<u64>> {
     Ok(lost)
 }
 
-/// All files below a directory, recursively.
-fn files(folder: &Path) -> io::Result<Vec<PathBuf>> {
+fn list_files_recursively(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
         match entry.file_type()? {
-            kind if kind.is_dir() => found.extend(files(&entry.path())?),
+            kind if kind.is_dir() => found.extend(list_files_recursively(&entry.path())?),
             kind if kind.is_file() => found.push(entry.path()),
             _ => {}
         }
@@ -92,11 +91,11 @@ fn files(folder: &Path) -> io::Result<Vec<PathBuf>> {
 /// Never changes a batch's base offset or leader epoch, because Kafka's checksum does not cover
 /// those fields.
 pub(crate) fn flip_bit(
-    disk: &BadDisk,
+    disk: &FaultyDisk,
     partition: &str,
     random: &mut impl RngExt,
 ) -> io::Result<Option<String>> {
-    let mut segments = files(&disk.data.join(partition))?;
+    let mut segments = list_files_recursively(&disk.data.join(partition))?;
     segments.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
     segments.sort();
     let mut batches: Vec<(PathBuf, u64, u64)> = Vec::new();
@@ -133,14 +132,14 @@ mod tests {
 
     use super::*;
 
-    fn disk(folder: &Path) -> BadDisk {
+    fn disk(folder: &Path) -> FaultyDisk {
         let data = folder.join("data");
         fs::create_dir_all(data.join("t-0")).unwrap();
-        BadDisk { data, trouble: folder.join("disk") }
+        FaultyDisk { data, trouble: folder.join("disk") }
     }
 
     #[test]
-    fn only_what_was_synced_is_left() {
+    fn a_power_loss_keeps_only_synced_data() {
         let folder = tempfile::tempdir().unwrap();
         let disk = disk(folder.path());
         let path = |name: &str| disk.data.join("t-0").join(name);
@@ -152,13 +151,13 @@ mod tests {
                 rustix::fs::fsetxattr(&file, SYNCED, synced.as_bytes(), flags).unwrap();
             }
         }
-        assert_eq!(lose_unsynced(&disk).unwrap(), Some(3));
+        assert_eq!(discard_unsynced_data(&disk).unwrap(), Some(3));
         let left = ["a", "b", "c"].map(|name| fs::read_to_string(path(name)).unwrap());
         assert_eq!(left, ["six", "sixsix", "sixsix"]);
     }
 
     #[test]
-    fn one_bit_changes_and_none_that_no_checksum_covers() {
+    fn flip_bit_changes_one_bit_that_the_checksum_covers() {
         let folder = tempfile::tempdir().unwrap();
         let disk = disk(folder.path());
         let mut random = StdRng::seed_from_u64(7);
@@ -178,14 +177,14 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_is_bad_until_it_is_good_again() {
+    fn a_disk_fault_stays_set_until_it_is_cleared() {
         let folder = tempfile::tempdir().unwrap();
         let disk = disk(folder.path());
-        set(&disk, Some(Disk::Slow { delay_ms: 20 })).unwrap();
+        set_fault(&disk, Some(DiskFault::Slow { delay_ms: 20 })).unwrap();
         assert_eq!(fs::read_to_string(&disk.trouble).unwrap(), "slow 20");
-        assert!(!was_noticed(&disk));
-        set(&disk, None).unwrap();
-        set(&disk, None).unwrap();
+        assert!(!was_fault_triggered(&disk));
+        set_fault(&disk, None).unwrap();
+        set_fault(&disk, None).unwrap();
         assert!(!disk.trouble.exists());
     }
 }

@@ -15,7 +15,7 @@ const SHORT_END_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The offset range to read from one partition.
 #[derive(Debug, Clone, Copy)]
-pub struct Extent {
+pub struct ReadRange {
     /// The first offset to read; None for the beginning of the log.
     pub from: Option<i64>,
     /// One more than the highest acknowledged offset. The partition's end offset must be at least
@@ -23,9 +23,8 @@ pub struct Extent {
     pub expected_end: i64,
 }
 
-/// How a read of a topic ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ReadEnd {
+pub enum ReadOutcome {
     /// Every partition was read to its end.
     Complete,
     /// Some partitions were not read to the end before the timeout.
@@ -37,15 +36,15 @@ pub enum ReadEnd {
     },
 }
 
-struct Reading {
-    extent: Extent,
+struct PartitionProgress {
+    extent: ReadRange,
     position: i64,
     /// When the consumer reached the end of the partition. Cleared if another record arrives.
     ended: Option<Instant>,
 }
 
-impl Reading {
-    fn done(&self) -> bool {
+impl PartitionProgress {
+    fn is_done(&self) -> bool {
         self.ended.is_some_and(|ended| {
             self.position >= self.extent.expected_end || ended.elapsed() >= SHORT_END_TIMEOUT
         })
@@ -56,10 +55,10 @@ impl Reading {
 pub fn read_topic(
     mut config: ClientConfig,
     topic: &str,
-    extents: &BTreeMap<i32, Extent>,
+    extents: &BTreeMap<i32, ReadRange>,
     limit: Duration,
     mut on_record: impl FnMut(&BorrowedMessage<'_>),
-) -> anyhow::Result<ReadEnd> {
+) -> anyhow::Result<ReadOutcome> {
     let consumer: BaseConsumer = config
         .set("group.id", "janus-final-read")
         .set("enable.auto.commit", "false")
@@ -73,13 +72,13 @@ pub fn read_topic(
         let from = extent.from.map_or(Offset::Beginning, Offset::Offset);
         assignment.add_partition_offset(topic, *partition, from)?;
         let position = extent.from.unwrap_or(0);
-        readings.insert(*partition, Reading { extent: *extent, position, ended: None });
+        readings.insert(*partition, PartitionProgress { extent: *extent, position, ended: None });
     }
     consumer.assign(&assignment).context("cannot assign partitions")?;
 
     let deadline = Instant::now() + limit;
     let mut last_error = None;
-    while readings.values().any(|reading| !reading.done()) && Instant::now() < deadline {
+    while readings.values().any(|reading| !reading.is_done()) && Instant::now() < deadline {
         match consumer.poll(Duration::from_millis(100)) {
             None => {}
             Some(Ok(message)) => {
@@ -103,8 +102,8 @@ pub fn read_topic(
         .map(|(partition, _)| *partition)
         .collect();
     Ok(if partitions.is_empty() {
-        ReadEnd::Complete
+        ReadOutcome::Complete
     } else {
-        ReadEnd::Partial { partitions, last_error }
+        ReadOutcome::Partial { partitions, last_error }
     })
 }

@@ -5,7 +5,7 @@
 //! scheduled send times avoids coordinated omission.
 //!
 //! A partition may still acknowledge its in-flight records after the fault, and stall only
-//! afterwards. Such a later stall (`Silence`) also counts. It is measured from the oldest pending
+//! afterwards. Such a later stall (`Gap`) also counts. It is measured from the oldest pending
 //! record or from the last acknowledgement, whichever is later.
 //!
 //! Reads are measured in the same way, with delivery to the consumer in place of the
@@ -15,10 +15,10 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-/// The longest stall in one phase of a run. A phase lasts from one `Gaps::mark` call to the next.
+/// The longest stall in one phase of a run. A phase lasts from one `GapTracker::start_phase` call to the next.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct PhaseGap {
-    /// The name passed to `Gaps::mark`, or `warm-up` for the first phase.
+    /// The name passed to `GapTracker::start_phase`, or `warm-up` for the first phase.
     pub name: String,
     /// When the phase began, in milliseconds since the start of the run.
     pub at_ms: u64,
@@ -31,13 +31,13 @@ pub struct PhaseGap {
     pub recovered: bool,
     /// The longest stall of each partition, if any.
     #[serde(skip)]
-    pub silences: Vec<Option<Silence>>,
+    pub silences: Vec<Option<Gap>>,
 }
 
-/// A stall: an interval in which none of a partition's pending records was acknowledged. Times are
-/// in microseconds since the run started.
+/// An interval in which none of a partition's pending records was acknowledged. Times are in
+/// microseconds since the run started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Silence {
+pub struct Gap {
     /// The start of the stall: the previous acknowledgement, or the scheduled send time of the
     /// oldest pending record.
     pub from_us: u64,
@@ -45,7 +45,7 @@ pub struct Silence {
     pub to_us: u64,
 }
 
-impl Silence {
+impl Gap {
     pub fn length_us(&self) -> u64 {
         self.to_us - self.from_us
     }
@@ -53,9 +53,9 @@ impl Silence {
 
 /// Measures how long each partition stalls. All times are microseconds on one monotonic clock.
 #[derive(Debug)]
-pub struct Gaps {
+pub struct GapTracker {
     phases: Vec<Phase>,
-    partitions: Vec<Partition>,
+    partitions: Vec<PartitionState>,
 }
 
 #[derive(Debug)]
@@ -63,30 +63,30 @@ struct Phase {
     name: String,
     at_us: u64,
     /// The longest stall of each partition.
-    silences: Vec<Option<Silence>>,
+    silences: Vec<Option<Gap>>,
     recovered: bool,
 }
 
 #[derive(Debug, Default)]
-struct Partition {
+struct PartitionState {
     /// The number of pending records for each intended send time.
     outstanding: BTreeMap<u64, u32>,
     /// The intended send time of the oldest record that failed since the last acknowledgement.
     given_up_us: Option<u64>,
     last_acknowledged_us: u64,
-    /// The number of measurement phases (see `Gaps::mark`) that had started when this partition
+    /// The number of measurement phases (see `GapTracker::start_phase`) that had started when this partition
     /// last acknowledged a record. Phases from this index on have had no acknowledgement from the
     /// partition.
-    answered_phases: usize,
+    acked_phases: usize,
     /// While this is set, the partition's stalls are attributed to the injected fault. It is
     /// cleared when a record scheduled at or after this time is acknowledged.
     outage_until_us: Option<u64>,
     /// The longest stall attributed to a fault.
-    outage: Option<Silence>,
+    outage: Option<Gap>,
 }
 
-impl Partition {
-    fn oldest_us(&self) -> Option<u64> {
+impl PartitionState {
+    fn oldest_unacknowledged_us(&self) -> Option<u64> {
         let oldest = self.outstanding.keys().next().copied();
         oldest.into_iter().chain(self.given_up_us).min()
     }
@@ -101,43 +101,43 @@ impl Partition {
     }
 }
 
-impl Gaps {
+impl GapTracker {
     /// Starts measuring partitions `0..partitions`, in the `warm-up` phase.
-    pub fn new(partitions: usize) -> Gaps {
-        let mut gaps = Gaps { phases: Vec::new(), partitions: Vec::new() };
-        gaps.partitions.resize_with(partitions, Partition::default);
-        gaps.mark("warm-up", 0);
+    pub fn new(partitions: usize) -> GapTracker {
+        let mut gaps = GapTracker { phases: Vec::new(), partitions: Vec::new() };
+        gaps.partitions.resize_with(partitions, PartitionState::default);
+        gaps.start_phase("warm-up", 0);
         gaps
     }
 
     /// Registers a pending record. Its waiting time counts from its intended send time.
-    pub fn sent(&mut self, partition: usize, intended_us: u64) {
+    pub fn record_send(&mut self, partition: usize, intended_us: u64) {
         *self.partitions[partition].outstanding.entry(intended_us).or_default() += 1;
     }
 
     /// Records an acknowledgement, which ends the partition's current stall.
-    pub fn acknowledged(&mut self, partition: usize, intended_us: u64, now_us: u64) {
+    pub fn record_ack(&mut self, partition: usize, intended_us: u64, now_us: u64) {
         let state = &mut self.partitions[partition];
-        let oldest_us = state.oldest_us().unwrap_or(intended_us);
-        let silent_since_us = oldest_us.max(state.last_acknowledged_us);
+        let oldest_us = state.oldest_unacknowledged_us().unwrap_or(intended_us);
+        let stalled_since_us = oldest_us.max(state.last_acknowledged_us);
         let current = self.phases.len() - 1;
-        let unanswered = state.answered_phases..self.phases.len();
-        state.answered_phases = self.phases.len();
+        let unacked_phases = state.acked_phases..self.phases.len();
+        state.acked_phases = self.phases.len();
         state.last_acknowledged_us = now_us;
         state.given_up_us = None;
         state.remove(intended_us);
         if let Some(until_us) = state.outage_until_us {
-            lengthen(&mut state.outage, silent_since_us, now_us);
+            keep_longer_gap(&mut state.outage, stalled_since_us, now_us);
             state.outage_until_us = Some(until_us).filter(|until_us| intended_us < *until_us);
         }
-        self.phases[current].stretch(partition, silent_since_us, now_us);
-        for phase in &mut self.phases[unanswered] {
-            phase.stretch(partition, oldest_us, now_us);
+        self.phases[current].record_gap(partition, stalled_since_us, now_us);
+        for phase in &mut self.phases[unacked_phases] {
+            phase.record_gap(partition, oldest_us, now_us);
         }
     }
 
     /// Records a failed delivery. Its waiting time still counts towards the partition's stall.
-    pub fn gave_up(&mut self, partition: usize, intended_us: u64) {
+    pub fn record_failure(&mut self, partition: usize, intended_us: u64) {
         let state = &mut self.partitions[partition];
         state.remove(intended_us);
         let since_us = state.given_up_us.map_or(intended_us, |since| since.min(intended_us));
@@ -145,18 +145,18 @@ impl Gaps {
     }
 
     /// Removes a pending record without counting its waiting time as a stall.
-    pub fn withdrawn(&mut self, partition: usize, intended_us: u64) {
+    pub fn discard_pending(&mut self, partition: usize, intended_us: u64) {
         self.partitions[partition].remove(intended_us);
     }
 
     /// Discards all pending records, so that their waiting time does not count as a stall.
-    pub(crate) fn forget_pending(&mut self) {
+    pub(crate) fn discard_all_pending(&mut self) {
         self.partitions.iter_mut().for_each(|it| it.outstanding.clear());
     }
 
-    /// Starts a new measurement phase, for example when a fault is injected.
-    pub fn mark(&mut self, name: &str, now_us: u64) {
-        self.charge_waiting(now_us, false);
+    /// Call this when a fault is injected, for example.
+    pub fn start_phase(&mut self, name: &str, now_us: u64) {
+        self.record_ongoing_gaps(now_us, false);
         self.phases.push(Phase {
             name: name.to_owned(),
             at_us: now_us,
@@ -166,22 +166,22 @@ impl Gaps {
     }
 
     /// Starts attributing stalls to a fault. Call it just before the fault is injected.
-    pub(crate) fn open_outage(&mut self) {
+    pub(crate) fn begin_fault_attribution(&mut self) {
         self.partitions.iter_mut().for_each(|it| it.outage_until_us = Some(u64::MAX));
     }
 
     /// Records that the fault has taken effect. A partition's stalls are attributed to the fault
     /// until it acknowledges a record that was scheduled at or after `now_us`.
-    pub(crate) fn close_outage(&mut self, now_us: u64) {
+    pub(crate) fn set_fault_applied_at(&mut self, now_us: u64) {
         self.partitions.iter_mut().for_each(|it| it.outage_until_us = Some(now_us));
     }
 
     /// Each partition's fault-induced stall. Unrelated later stalls are excluded, even if longer.
-    pub(crate) fn outages(&self, now_us: u64) -> Vec<Option<Silence>> {
-        let outage = |state: &Partition| {
+    pub(crate) fn fault_gaps(&self, now_us: u64) -> Vec<Option<Gap>> {
+        let outage = |state: &PartitionState| {
             let mut outage = state.outage;
-            if let Some(oldest_us) = state.outage_until_us.and(state.oldest_us()) {
-                lengthen(&mut outage, oldest_us.max(state.last_acknowledged_us), now_us);
+            if let Some(oldest_us) = state.outage_until_us.and(state.oldest_unacknowledged_us()) {
+                keep_longer_gap(&mut outage, oldest_us.max(state.last_acknowledged_us), now_us);
             }
             outage
         };
@@ -190,13 +190,13 @@ impl Gaps {
 
     /// Ends the measurement and returns all phases in order.
     pub fn finish(mut self, now_us: u64) -> Vec<PhaseGap> {
-        self.charge_waiting(now_us, true);
+        self.record_ongoing_gaps(now_us, true);
         self.phases
             .into_iter()
             .map(|phase| PhaseGap {
                 at_ms: phase.at_us / 1000,
-                gap_ms: phase.gap_us().div_ceil(1000),
-                partition: phase.longest().map(|(partition, _)| partition),
+                gap_ms: phase.longest_gap_us().div_ceil(1000),
+                partition: phase.longest_gap().map(|(partition, _)| partition),
                 name: phase.name,
                 recovered: phase.recovered,
                 silences: phase.silences,
@@ -204,16 +204,16 @@ impl Gaps {
             .collect()
     }
 
-    /// The longest stall since the last [`Self::mark`], including an ongoing one.
-    pub fn current_ms(&self, now_us: u64) -> u64 {
-        let known = self.phases.last().map_or(0, Phase::gap_us);
-        known.div_ceil(1000).max(self.waiting_ms(now_us))
+    /// Includes an ongoing stall.
+    pub fn longest_gap_in_phase_ms(&self, now_us: u64) -> u64 {
+        let known = self.phases.last().map_or(0, Phase::longest_gap_us);
+        known.div_ceil(1000).max(self.ongoing_gap_ms(now_us))
     }
 
     /// The longest ongoing stall, in milliseconds.
-    pub fn waiting_ms(&self, now_us: u64) -> u64 {
+    pub fn ongoing_gap_ms(&self, now_us: u64) -> u64 {
         let waiting = self.partitions.iter().filter_map(|state| {
-            let since_us = state.oldest_us()?.max(state.last_acknowledged_us);
+            let since_us = state.oldest_unacknowledged_us()?.max(state.last_acknowledged_us);
             Some(now_us.saturating_sub(since_us))
         });
         waiting.max().unwrap_or(0).div_ceil(1000)
@@ -221,7 +221,8 @@ impl Gaps {
 
     /// The time since the oldest unacknowledged record was scheduled, in milliseconds.
     pub fn backlog_ms(&self, now_us: u64) -> u64 {
-        let oldest_us = self.partitions.iter().filter_map(Partition::oldest_us).min();
+        let oldest_us =
+            self.partitions.iter().filter_map(PartitionState::oldest_unacknowledged_us).min();
         oldest_us.map_or(0, |oldest_us| now_us.saturating_sub(oldest_us).div_ceil(1000))
     }
 
@@ -230,23 +231,23 @@ impl Gaps {
         self.partitions[partition].outstanding.values().sum::<u32>() as usize
     }
 
-    /// Whether every partition has acknowledged a record since the last [`Self::mark`].
-    pub fn all_answered(&self) -> bool {
-        self.partitions.iter().all(|state| state.answered_phases == self.phases.len())
+    /// Whether every partition has acknowledged a record in the current phase.
+    pub fn all_partitions_acked(&self) -> bool {
+        self.partitions.iter().all(|state| state.acked_phases == self.phases.len())
     }
 
     /// Counts each partition's ongoing stall towards the current measurement phase. `last` is true
     /// at the end of the measurement: a phase in which a stalled partition has acknowledged nothing
     /// is then marked as not recovered.
-    fn charge_waiting(&mut self, now_us: u64, last: bool) {
+    fn record_ongoing_gaps(&mut self, now_us: u64, last: bool) {
         let Some(current) = self.phases.len().checked_sub(1) else { return };
         for (partition, state) in self.partitions.iter().enumerate() {
-            let Some(oldest_us) = state.oldest_us() else { continue };
-            let silent_since_us = oldest_us.max(state.last_acknowledged_us);
-            self.phases[current].stretch(partition, silent_since_us, now_us);
+            let Some(oldest_us) = state.oldest_unacknowledged_us() else { continue };
+            let stalled_since_us = oldest_us.max(state.last_acknowledged_us);
+            self.phases[current].record_gap(partition, stalled_since_us, now_us);
             if last {
-                for phase in &mut self.phases[state.answered_phases.min(current)..] {
-                    phase.stretch(partition, oldest_us, now_us);
+                for phase in &mut self.phases[state.acked_phases.min(current)..] {
+                    phase.record_gap(partition, oldest_us, now_us);
                     phase.recovered = false;
                 }
             }
@@ -255,27 +256,27 @@ impl Gaps {
 }
 
 /// Replaces `known` with the stall `from_us..to_us` if that stall is longer.
-fn lengthen(known: &mut Option<Silence>, from_us: u64, to_us: u64) {
-    let silence = Silence { from_us: from_us.min(to_us), to_us };
-    if known.is_none_or(|known| known.length_us() < silence.length_us()) {
-        *known = Some(silence);
+fn keep_longer_gap(known: &mut Option<Gap>, from_us: u64, to_us: u64) {
+    let gap = Gap { from_us: from_us.min(to_us), to_us };
+    if known.is_none_or(|known| known.length_us() < gap.length_us()) {
+        *known = Some(gap);
     }
 }
 
 impl Phase {
-    fn stretch(&mut self, partition: usize, from_us: u64, to_us: u64) {
-        lengthen(&mut self.silences[partition], from_us, to_us);
+    fn record_gap(&mut self, partition: usize, from_us: u64, to_us: u64) {
+        keep_longer_gap(&mut self.silences[partition], from_us, to_us);
     }
 
     /// The longest stall and its partition.
-    fn longest(&self) -> Option<(usize, Silence)> {
+    fn longest_gap(&self) -> Option<(usize, Gap)> {
         let silences = self.silences.iter().enumerate();
-        let silences = silences.filter_map(|(partition, silence)| Some((partition, (*silence)?)));
-        silences.max_by_key(|(_, silence)| silence.length_us())
+        let silences = silences.filter_map(|(partition, gap)| Some((partition, (*gap)?)));
+        silences.max_by_key(|(_, gap)| gap.length_us())
     }
 
-    fn gap_us(&self) -> u64 {
-        self.longest().map_or(0, |(_, silence)| silence.length_us())
+    fn longest_gap_us(&self) -> u64 {
+        self.longest_gap().map_or(0, |(_, gap)| gap.length_us())
     }
 }
 
@@ -287,28 +288,28 @@ mod tests {
         milliseconds * 1000
     }
 
-    fn gaps_ms(gaps: Gaps, now_ms: u64) -> Vec<(String, u64, bool)> {
+    fn gaps_ms(gaps: GapTracker, now_ms: u64) -> Vec<(String, u64, bool)> {
         let phases = gaps.finish(ms(now_ms));
         phases.into_iter().map(|phase| (phase.name, phase.gap_ms, phase.recovered)).collect()
     }
 
     /// Simulates a record every 10 ms, each acknowledged after 2 ms except during the outage.
-    fn run(outage_ms: std::ops::Range<u64>, mark_ms: u64) -> Gaps {
-        let mut gaps = Gaps::new(2);
+    fn simulate_outage(outage_ms: std::ops::Range<u64>, mark_ms: u64) -> GapTracker {
+        let mut gaps = GapTracker::new(2);
         let mut waiting = Vec::new();
         for now_ms in 0..1000 {
             if now_ms == mark_ms {
-                gaps.mark("kill", ms(now_ms));
+                gaps.start_phase("kill", ms(now_ms));
             }
             if now_ms % 10 == 0 {
-                gaps.sent(0, ms(now_ms));
+                gaps.record_send(0, ms(now_ms));
                 waiting.push(now_ms);
             }
             if !outage_ms.contains(&now_ms) {
                 waiting.retain(|sent_ms| {
                     let due = now_ms >= sent_ms + 2;
                     if due {
-                        gaps.acknowledged(0, ms(*sent_ms), ms(now_ms));
+                        gaps.record_ack(0, ms(*sent_ms), ms(now_ms));
                     }
                     !due
                 });
@@ -321,83 +322,83 @@ mod tests {
     fn a_gap_runs_from_the_oldest_unacknowledged_record_to_the_first_acknowledgement() {
         // The outage delays the acknowledgement of the record sent at 300 ms until 500 ms, so the
         // expected stall is 200 ms.
-        let found = gaps_ms(run(301..500, 301), 1000);
+        let found = gaps_ms(simulate_outage(301..500, 301), 1000);
         assert_eq!(found, [("warm-up".into(), 2, true), ("kill".into(), 200, true)]);
     }
 
     #[test]
-    fn a_stall_after_a_trailing_acknowledgement_counts() {
+    fn a_stall_that_starts_after_an_in_flight_record_is_acked_counts_as_the_gap() {
         // The fault starts at 301 ms, but the record sent at 300 ms is still acknowledged at 302
         // ms.
-        let found = gaps_ms(run(305..600, 301), 1000);
+        let found = gaps_ms(simulate_outage(305..600, 301), 1000);
         assert_eq!(found[1], ("kill".into(), 290, true));
     }
 
     #[test]
     fn a_stall_that_outlives_the_next_fault_counts_for_both() {
-        let mut gaps = Gaps::new(1);
-        gaps.mark("first", ms(100));
-        gaps.sent(0, ms(110));
-        gaps.mark("second", ms(200));
-        gaps.acknowledged(0, ms(110), ms(250));
+        let mut gaps = GapTracker::new(1);
+        gaps.start_phase("first", ms(100));
+        gaps.record_send(0, ms(110));
+        gaps.start_phase("second", ms(200));
+        gaps.record_ack(0, ms(110), ms(250));
         let found = gaps_ms(gaps, 300);
         assert_eq!(found[1..], [("first".into(), 140, true), ("second".into(), 140, true)]);
     }
 
     #[test]
     fn a_longer_stall_after_the_failover_is_not_the_outage() {
-        let mut gaps = Gaps::new(1);
-        let record = |gaps: &mut Gaps, due_ms, acknowledged_ms| {
-            gaps.sent(0, ms(due_ms));
-            gaps.acknowledged(0, ms(due_ms), ms(acknowledged_ms));
+        let mut gaps = GapTracker::new(1);
+        let record = |gaps: &mut GapTracker, due_ms, acknowledged_ms| {
+            gaps.record_send(0, ms(due_ms));
+            gaps.record_ack(0, ms(due_ms), ms(acknowledged_ms));
         };
         record(&mut gaps, 0, 90);
-        gaps.mark("kill", ms(100));
-        gaps.open_outage();
+        gaps.start_phase("kill", ms(100));
+        gaps.begin_fault_attribution();
         record(&mut gaps, 100, 101);
-        gaps.close_outage(ms(105));
+        gaps.set_fault_applied_at(ms(105));
         record(&mut gaps, 103, 106);
         record(&mut gaps, 110, 160);
         record(&mut gaps, 500, 900);
-        assert_eq!(gaps.outages(ms(1000)), [Some(Silence { from_us: ms(110), to_us: ms(160) })]);
+        assert_eq!(gaps.fault_gaps(ms(1000)), [Some(Gap { from_us: ms(110), to_us: ms(160) })]);
         assert_eq!(gaps_ms(gaps, 1000)[1].1, 400);
     }
 
     #[test]
-    fn a_backlog_that_drains_is_no_second_gap() {
-        let mut gaps = Gaps::new(1);
-        gaps.mark("kill", 0);
+    fn draining_a_backlog_does_not_count_as_a_second_gap() {
+        let mut gaps = GapTracker::new(1);
+        gaps.start_phase("kill", 0);
         for sent_ms in 0..100 {
-            gaps.sent(0, ms(sent_ms));
+            gaps.record_send(0, ms(sent_ms));
         }
         for sent_ms in 0..100 {
-            gaps.acknowledged(0, ms(sent_ms), ms(500 + 3 * sent_ms));
+            gaps.record_ack(0, ms(sent_ms), ms(500 + 3 * sent_ms));
         }
-        assert_eq!((gaps.backlog_ms(ms(600)), gaps.waiting_ms(ms(600))), (0, 0));
+        assert_eq!((gaps.backlog_ms(ms(600)), gaps.ongoing_gap_ms(ms(600))), (0, 0));
         assert_eq!(gaps_ms(gaps, 900)[1], ("kill".into(), 500, true));
     }
 
     #[test]
-    fn records_given_up_still_mark_the_start_of_the_gap() {
-        let mut gaps = Gaps::new(1);
-        gaps.mark("kill", 0);
-        gaps.sent(0, ms(10));
-        gaps.gave_up(0, ms(10));
-        gaps.sent(0, ms(400));
-        gaps.acknowledged(0, ms(400), ms(402));
+    fn a_gap_starts_at_the_send_time_of_a_failed_record() {
+        let mut gaps = GapTracker::new(1);
+        gaps.start_phase("kill", 0);
+        gaps.record_send(0, ms(10));
+        gaps.record_failure(0, ms(10));
+        gaps.record_send(0, ms(400));
+        gaps.record_ack(0, ms(400), ms(402));
         assert_eq!(gaps_ms(gaps, 900)[1], ("kill".into(), 392, true));
     }
 
     #[test]
-    fn a_partition_that_never_answers_is_not_recovered() {
-        let mut gaps = Gaps::new(3);
-        gaps.sent(1, ms(5));
-        gaps.acknowledged(1, ms(5), ms(6));
-        gaps.mark("kill", ms(100));
-        gaps.sent(1, ms(110));
-        gaps.sent(2, ms(120));
-        gaps.acknowledged(2, ms(120), ms(125));
-        assert_eq!(gaps.current_ms(ms(130)), 20);
+    fn a_partition_without_an_ack_after_the_fault_is_not_recovered() {
+        let mut gaps = GapTracker::new(3);
+        gaps.record_send(1, ms(5));
+        gaps.record_ack(1, ms(5), ms(6));
+        gaps.start_phase("kill", ms(100));
+        gaps.record_send(1, ms(110));
+        gaps.record_send(2, ms(120));
+        gaps.record_ack(2, ms(120), ms(125));
+        assert_eq!(gaps.longest_gap_in_phase_ms(ms(130)), 20);
         let phases = gaps.finish(ms(1110));
         assert_eq!((phases[1].gap_ms, phases[1].partition), (1000, Some(1)));
         assert_eq!((phases[0].recovered, phases[1].recovered), (true, false));

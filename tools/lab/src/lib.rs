@@ -24,4 +24,4 @@ pub mod report;
 pub mod run;
 pub mod system;
 
-pub use disk::lose_unsynced;
+pub use disk::discard_unsynced_data;

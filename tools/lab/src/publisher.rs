@@ -1,7 +1,7 @@
 //! A producer that sends on a schedule and measures the write stalls that faults cause.
 //!
 //! Latency counts from the scheduled send time that the caller provides. Delivery reports arrive
-//! through a callback on librdkafka's thread, each with the `Ticket` of its record.
+//! through a callback on librdkafka's thread, each with the `DeliveryTag` of its record.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -17,7 +17,7 @@ use rdkafka::producer::{
     BaseRecord, DeliveryResult, Producer, ProducerContext, PurgeConfig, ThreadedProducer,
 };
 
-use crate::gap::Gaps;
+use crate::gap::GapTracker;
 
 /// How long to wait when the client's queue is full before trying again.
 const FULL_QUEUE_PAUSE: Duration = Duration::from_millis(5);
@@ -62,7 +62,7 @@ const STOP_CHECK_US: u64 = 100_000;
 
 /// A producer's send times: evenly spaced, and independent of acknowledgements.
 #[derive(Debug, Clone, Copy)]
-pub struct Schedule {
+pub struct SendSchedule {
     pub clock: RunClock,
     /// The first record's scheduled send time, in microseconds since the run started.
     pub first_us: f64,
@@ -70,7 +70,7 @@ pub struct Schedule {
     pub interval_us: f64,
 }
 
-impl Schedule {
+impl SendSchedule {
     /// A record's scheduled send time, in microseconds since the run started.
     pub fn due_us(&self, sequence: u64) -> u64 {
         (self.first_us + self.interval_us * sequence as f64) as u64
@@ -96,18 +96,17 @@ impl Schedule {
 
 /// Per-record context that is passed to the delivery callback.
 #[derive(Debug, Clone, Copy)]
-pub struct Ticket {
+pub struct DeliveryTag {
     /// The caller's ID for the record.
     pub tag: u64,
-    /// The index of the record's partition in the stall tracker, `Gaps`.
+    /// The index of the record's partition in the stall tracker, `GapTracker`.
     pub slot: usize,
     /// The record's scheduled send time.
     pub intended_us: u64,
 }
 
-/// The delivery result of a record.
 #[derive(Debug, Clone)]
-pub enum Delivered {
+pub enum DeliveryOutcome {
     /// The record was acknowledged. Holds its offset, or `None` if it was acknowledged only
     /// implicitly, by the response for a later record of the same partition.
     Acknowledged(Option<i64>),
@@ -117,12 +116,12 @@ pub enum Delivered {
     NotSent(KafkaError),
 }
 
-type OnDelivery = Box<dyn Fn(Ticket, Delivered) + Send + Sync>;
+type OnDelivery = Box<dyn Fn(DeliveryTag, DeliveryOutcome) + Send + Sync>;
 
 /// The stall measurements of a run, shared by all its producers.
-pub type SharedGaps = Arc<Mutex<Gaps>>;
+pub type SharedGaps = Arc<Mutex<GapTracker>>;
 
-struct Deliveries {
+struct DeliveryTracker {
     clock: RunClock,
     gaps: SharedGaps,
     outstanding: AtomicU64,
@@ -130,7 +129,7 @@ struct Deliveries {
     errors: Mutex<Vec<(u64, String)>>,
 }
 
-impl ClientContext for Deliveries {
+impl ClientContext for DeliveryTracker {
     fn error(&self, _: KafkaError, reason: &str) {
         let mut errors = lock(&self.errors);
         if errors.len() < ERRORS_MAX {
@@ -141,25 +140,25 @@ impl ClientContext for Deliveries {
     }
 }
 
-impl ProducerContext for Deliveries {
-    type DeliveryOpaque = Box<Ticket>;
+impl ProducerContext for DeliveryTracker {
+    type DeliveryOpaque = Box<DeliveryTag>;
 
-    fn delivery(&self, result: &DeliveryResult<'_>, ticket: Box<Ticket>) {
+    fn delivery(&self, result: &DeliveryResult<'_>, ticket: Box<DeliveryTag>) {
         let now_us = self.clock.now_us();
         let delivered = match result {
             Ok(message) => {
-                Delivered::Acknowledged(Some(message.offset()).filter(|offset| *offset >= 0))
+                DeliveryOutcome::Acknowledged(Some(message.offset()).filter(|offset| *offset >= 0))
             }
-            Err((error, _)) if never_left(error) => Delivered::NotSent(error.clone()),
-            Err((error, _)) => Delivered::Unknown(error.clone()),
+            Err((error, _)) if was_never_sent(error) => DeliveryOutcome::NotSent(error.clone()),
+            Err((error, _)) => DeliveryOutcome::Unknown(error.clone()),
         };
         {
             let mut gaps = lock(&self.gaps);
             match delivered {
-                Delivered::Acknowledged(_) => {
-                    gaps.acknowledged(ticket.slot, ticket.intended_us, now_us);
+                DeliveryOutcome::Acknowledged(_) => {
+                    gaps.record_ack(ticket.slot, ticket.intended_us, now_us);
                 }
-                _ => gaps.gave_up(ticket.slot, ticket.intended_us),
+                _ => gaps.record_failure(ticket.slot, ticket.intended_us),
             }
         }
         (self.on_delivery)(*ticket, delivered);
@@ -169,18 +168,17 @@ impl ProducerContext for Deliveries {
 
 /// Whether the error proves that no broker received the record. Other errors are ambiguous: even a
 /// record that expires in the client's queue may have been waiting for a retry.
-fn never_left(error: &KafkaError) -> bool {
+fn was_never_sent(error: &KafkaError) -> bool {
     error.rdkafka_error_code() == Some(RDKafkaErrorCode::MessageSizeTooLarge)
 }
 
-/// A Kafka producer that reports each send and delivery to the stall tracker, `Gaps`.
+/// A Kafka producer that reports each send and delivery to the stall tracker, `GapTracker`.
 pub struct Publisher {
-    producer: ThreadedProducer<Deliveries>,
+    producer: ThreadedProducer<DeliveryTracker>,
 }
 
-/// A record to be published.
 #[derive(Debug, Clone, Copy)]
-pub struct Outgoing<'a> {
+pub struct OutgoingRecord<'a> {
     pub topic: &'a str,
     /// The partition. The caller chooses it, because stalls are measured per partition.
     pub partition: i32,
@@ -194,20 +192,20 @@ impl Publisher {
         mut config: ClientConfig,
         clock: RunClock,
         gaps: SharedGaps,
-        on_delivery: impl Fn(Ticket, Delivered) + Send + Sync + 'static,
+        on_delivery: impl Fn(DeliveryTag, DeliveryOutcome) + Send + Sync + 'static,
     ) -> anyhow::Result<Publisher> {
         config.set("enable.idempotence", "true").set("acks", "all");
-        Self::as_configured(&config, clock, gaps, on_delivery)
+        Self::from_config(&config, clock, gaps, on_delivery)
     }
 
     /// Creates a producer without overriding `acks` or `enable.idempotence`.
-    pub(crate) fn as_configured(
+    pub(crate) fn from_config(
         config: &ClientConfig,
         clock: RunClock,
         gaps: SharedGaps,
-        on_delivery: impl Fn(Ticket, Delivered) + Send + Sync + 'static,
+        on_delivery: impl Fn(DeliveryTag, DeliveryOutcome) + Send + Sync + 'static,
     ) -> anyhow::Result<Publisher> {
-        let context = Deliveries {
+        let context = DeliveryTracker {
             clock,
             gaps,
             outstanding: AtomicU64::new(0),
@@ -222,11 +220,15 @@ impl Publisher {
     /// Hands a record to the client, and waits while the client's queue is full.
     ///
     /// An error is either fatal for the producer or permanent for this record.
-    pub async fn send(&self, outgoing: Outgoing<'_>, ticket: Ticket) -> Result<(), KafkaError> {
+    pub async fn send(
+        &self,
+        outgoing: OutgoingRecord<'_>,
+        ticket: DeliveryTag,
+    ) -> Result<(), KafkaError> {
         let context = self.producer.context();
-        lock(&context.gaps).sent(ticket.slot, ticket.intended_us);
+        lock(&context.gaps).record_send(ticket.slot, ticket.intended_us);
         context.outstanding.fetch_add(1, Ordering::Relaxed);
-        let mut record: BaseRecord<'_, [u8], [u8], Box<Ticket>> =
+        let mut record: BaseRecord<'_, [u8], [u8], Box<DeliveryTag>> =
             BaseRecord::with_opaque_to(outgoing.topic, Box::new(ticket))
                 .partition(outgoing.partition)
                 .payload(outgoing.value)
@@ -240,7 +242,7 @@ impl Publisher {
                     tokio::time::sleep(FULL_QUEUE_PAUSE).await;
                 }
                 Err((error, _)) => {
-                    lock(&context.gaps).withdrawn(ticket.slot, ticket.intended_us);
+                    lock(&context.gaps).discard_pending(ticket.slot, ticket.intended_us);
                     context.outstanding.fetch_sub(1, Ordering::Release);
                     return Err(error);
                 }
@@ -264,7 +266,7 @@ impl Publisher {
     }
 
     /// Waits for all delivery reports, and purges the remaining records after `limit`.
-    pub async fn settle(&self, limit: Duration) {
+    pub async fn flush_or_purge(&self, limit: Duration) {
         let deadline = Instant::now() + limit;
         while self.outstanding() > 0 && Instant::now() < deadline {
             tokio::time::sleep(Duration::from_millis(10)).await;

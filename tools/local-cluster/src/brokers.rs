@@ -31,11 +31,11 @@ impl LocalCluster {
                     "a local cluster supports broker IDs 1 to {BROKERS_MAX}; remove a broker first"
                 );
             }
-            let wanted = first_port(&state).unwrap_or(0);
+            let wanted = base_port(&state).unwrap_or(0);
             let found = ports::find(wanted, |ports| vec![ports.broker_server(id)]);
             let (mut servers, claims) = found.context("no free ports for another broker")?;
             let mut server = servers.remove(0);
-            self.write_broker(&server, &state)?;
+            self.write_broker_files(&server, &state)?;
             server.process = Some(self.spawn(server.id, &Environment::of(&state))?);
             state.servers.push(server.clone());
             state.write(&self.data)?;
@@ -45,22 +45,30 @@ impl LocalCluster {
         Ok(server)
     }
 
-    fn write_broker(&self, server: &Server, state: &ClusterState) -> Result<()> {
-        let folder = server.id.folder(&self.data);
+    fn write_broker_files(&self, server: &Server, state: &ClusterState) -> Result<()> {
+        let folder = server.id.directory(&self.data);
         // Delete any files left by an earlier broker with this ID, so that the new broker starts
         // empty.
-        super::remove_folder(&folder)?;
+        super::remove_directory(&folder)?;
         fs::create_dir_all(&folder)
             .with_context(|| format!("cannot create {}", folder.display()))?;
         let sibling = state.of_role(Role::Broker).next();
-        let text = match sibling.map(|it| it.id.properties(&self.data)) {
+        let text = match sibling.map(|it| it.id.properties_path(&self.data)) {
             Some(path) => {
                 let text = text::read(&path)?;
-                properties::for_sibling(&text, server, state.security.is_some(), &self.data)
+                properties::derive_for_new_broker(
+                    &text,
+                    server,
+                    state.security.is_some(),
+                    &self.data,
+                )
             }
-            None => properties::render(server, &properties::of_server(server, state, &self.data)),
+            None => properties::render(
+                server,
+                &properties::server_properties(server, state, &self.data),
+            ),
         };
-        let path = server.id.properties(&self.data);
+        let path = server.id.properties_path(&self.data);
         crate::secure::write_private(&path, &text)?;
         let cluster_id = ClusterId::parse(&state.cluster_id).map_err(anyhow::Error::msg)?;
         format_server(&Environment::of(state).load(&path)?, cluster_id).map(drop)
@@ -76,12 +84,12 @@ impl LocalCluster {
         let state = self.state()?;
         let others = state.of_role(Role::Broker).filter(|server| server.id != old);
         Client::connect(&self.bootstrap_at(endpoints(others))).await?.unregister_broker(id).await?;
-        self.forget(old).await?;
+        self.delete_server(old).await?;
         Ok(new)
     }
 
     /// Removes a stopped server from the cluster state and deletes its data.
-    pub async fn forget(&self, id: ServerId) -> Result<()> {
+    pub async fn delete_server(&self, id: ServerId) -> Result<()> {
         let _lock = lock(&self.data).await?;
         let mut state = self.state()?;
         if state.server(id)?.is_alive() {
@@ -89,12 +97,12 @@ impl LocalCluster {
         }
         state.servers.retain(|server| server.id != id);
         state.write(&self.data)?;
-        super::remove_folder(&id.folder(&self.data))
+        super::remove_directory(&id.directory(&self.data))
     }
 }
 
 /// The base port from which the ports of all servers are derived.
-pub(super) fn first_port(state: &ClusterState) -> Option<u16> {
+pub(super) fn base_port(state: &ClusterState) -> Option<u16> {
     let broker = state.of_role(Role::Broker).min_by_key(|server| server.id.id)?;
     broker.port.checked_sub(u16::try_from(broker.id.id - 1).ok()?)
 }

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::LocalCluster;
 use super::properties::SECRET_FILE;
 use super::state::{Role, ServerId};
-use super::updates::{Known, Updates};
+use super::updates::{MetadataStream, ReceivedMetadata};
 
 /// The request timeout for one controller. A paused controller never responds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1000);
@@ -42,7 +42,7 @@ pub(super) enum ControllerError {
 
 /// The combined DescribeQuorum responses of the controllers.
 #[derive(Clone, Debug, Default)]
-pub struct Quorum {
+pub struct QuorumResponses {
     /// The most authoritative DescribeQuorum response, preferring the newest epoch and then the
     /// active controller. `None` if no controller responded.
     pub view: Option<DescribeQuorumReply>,
@@ -51,7 +51,7 @@ pub struct Quorum {
     pub rejections: usize,
 }
 
-impl Quorum {
+impl QuorumResponses {
     /// The active controller according to the most authoritative response.
     pub fn active(&self) -> Option<i32> {
         self.view.as_ref().map(|view| view.active_id).filter(|id| *id >= 0)
@@ -73,7 +73,7 @@ impl Quorum {
 
     pub(super) fn add(&mut self, reply: DescribeQuorumReply) {
         self.answered.push(reply.answered_by);
-        if self.view.as_ref().is_none_or(|view| rank(view) < rank(&reply)) {
+        if self.view.as_ref().is_none_or(|view| authority_rank(view) < authority_rank(&reply)) {
             self.view = Some(reply);
         }
     }
@@ -84,13 +84,13 @@ pub async fn describe_quorum(
     endpoints: &[String],
     cluster_id: &str,
     credentials: &Credentials,
-) -> Quorum {
+) -> QuorumResponses {
     let mut answers: FuturesUnordered<_> = endpoints
         .iter()
-        .map(|endpoint| ask(endpoint, cluster_id, credentials, RESPONSE_TIMEOUT))
+        .map(|endpoint| query_controller(endpoint, cluster_id, credentials, RESPONSE_TIMEOUT))
         .collect();
     let deadline = Instant::now() + RESPONSE_TIMEOUT;
-    let mut quorum = Quorum::default();
+    let mut quorum = QuorumResponses::default();
     loop {
         // Wait for the active controller, because only its own response confirms that it is active.
         let complete = quorum.confirmed_active().is_some();
@@ -107,14 +107,14 @@ pub async fn describe_quorum(
 /// Returns a sort key that is highest for the most authoritative DescribeQuorum response. The
 /// newest epoch ranks first. Within an epoch, the order is: the active controller's own response, a
 /// response that reports a metadata store problem, a response that names the active controller.
-fn rank(reply: &DescribeQuorumReply) -> (u32, u64, bool, bool, bool) {
+fn authority_rank(reply: &DescribeQuorumReply) -> (u32, u64, bool, bool, bool) {
     let epoch = reply.epoch.unwrap_or_default();
     let knows = reply.active_id >= 0;
     let is_active = knows && reply.active_id == reply.answered_by;
     (epoch.generation, epoch.term, is_active, reply.store_conflict.is_some(), knows)
 }
 
-pub(super) async fn ask(
+pub(super) async fn query_controller(
     endpoint: &str,
     cluster_id: &str,
     credentials: &Credentials,
@@ -148,9 +148,12 @@ pub(super) async fn fetch_image(
     let fetch = async {
         let mut client =
             grpc::client::connect(endpoint, RESPONSE_TIMEOUT, credentials.clone()).await.ok()?;
-        let mut updates = Updates::open(&mut client, cluster_id, Known::default()).await.ok()?;
+        let mut updates =
+            MetadataStream::open(&mut client, cluster_id, ReceivedMetadata::default())
+                .await
+                .ok()?;
         updates.next().await.ok()??;
-        Some(updates.known().image.clone())
+        Some(updates.received().image.clone())
     };
     tokio::time::timeout(IMAGE_TIMEOUT, fetch).await.ok()?
 }
@@ -173,7 +176,7 @@ impl LocalCluster {
     }
 
     /// Sends DescribeQuorum to the local controllers.
-    pub async fn describe_quorum(&self) -> Result<Quorum> {
+    pub async fn describe_quorum(&self) -> Result<QuorumResponses> {
         let state = self.state()?;
         let endpoints: Vec<String> =
             state.of_role(Role::Controller).map(|server| server.endpoint()).collect();
@@ -215,13 +218,13 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_epoch_and_then_the_active_controller_is_believed() {
+    fn the_newest_epoch_and_then_the_active_controller_ranks_highest() {
         let stale = reply(101, 4, 101);
         let candidate = reply(102, 5, -1);
         let follower = reply(103, 5, 102);
         let active = reply(102, 5, 102);
         let best = |replies: [&DescribeQuorumReply; 3]| {
-            let mut quorum = Quorum::default();
+            let mut quorum = QuorumResponses::default();
             replies.into_iter().for_each(|reply| quorum.add(reply.clone()));
             let view = quorum.view.unwrap();
             (view.answered_by, view.active_id)

@@ -15,14 +15,14 @@ const LIBRARY: &str = "libdisk_faults.so";
 
 /// The disk of a server that runs with the `disk-faults` library.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BadDisk {
+pub struct FaultyDisk {
     /// The data directory that faults apply to.
     pub data: PathBuf,
     /// The control file that tells the `disk-faults` library which disk fault to inject.
     pub trouble: PathBuf,
 }
 
-impl BadDisk {
+impl FaultyDisk {
     /// Creates the disk fault handle for the server whose directory is `folder`.
     pub(crate) fn of(folder: &Path) -> Self {
         Self { data: folder.join("data"), trouble: folder.join("disk") }

@@ -8,7 +8,7 @@
 use std::path::Path;
 
 use anyhow::Result;
-use config::{Settings, Variable};
+use config::{Settings, VariableKind};
 
 use crate::Usage;
 use crate::state::ClusterState;
@@ -40,16 +40,18 @@ impl Environment {
     fn new(cluster: &ClusterState, variables: impl Iterator<Item = (String, String)>) -> Self {
         let Self { mut kept, mut removed, mut notes } = Self::default();
         for (name, value) in variables {
-            let (is_kept, effect) = match Variable::named(&name) {
-                Variable::Key(key) => match conflicting_flag(cluster, &key) {
+            let (is_kept, effect) = match VariableKind::classify(&name) {
+                VariableKind::Key(key) => match conflicting_flag(cluster, &key) {
                     Some(flag) => (false, Some(format!("is ignored: {flag} takes precedence"))),
                     None => (true, Some(format!("sets {key}"))),
                 },
-                Variable::OfImage => {
+                VariableKind::OfImage => {
                     (false, Some("is ignored: use --secure or --set for security settings".into()))
                 }
-                Variable::Misspelled(warning) => (true, Some(format!("has no effect: {warning}"))),
-                Variable::Unrelated => (true, None),
+                VariableKind::Misspelled(warning) => {
+                    (true, Some(format!("has no effect: {warning}")))
+                }
+                VariableKind::Unrelated => (true, None),
             };
             notes.extend(effect.map(|effect| format!("environment variable {name} {effect}")));
             if is_kept { kept.push((name, value)) } else { removed.push(name) }
@@ -80,7 +82,7 @@ fn conflicting_flag(cluster: &ClusterState, key: &str) -> Option<String> {
 /// another unit or a listener prefix.
 fn overrides(key: &str, other: &str) -> bool {
     without_unit(key) == without_unit(other)
-        || config::listener_key(key).is_some_and(|(_, it)| it.name == other)
+        || config::parse_listener_key(key).is_some_and(|(_, it)| it.name == other)
 }
 
 pub(crate) fn without_unit(key: &str) -> &str {
@@ -93,7 +95,7 @@ mod tests {
     use crate::Mode;
 
     #[test]
-    fn a_flag_beats_every_spelling_of_its_setting() {
+    fn a_flag_overrides_every_variant_of_its_setting() {
         let mut cluster = ClusterState::new("id".into(), Mode::Raft, Vec::new());
         cluster.set_keys = ["log.retention.hours", "ssl.client.auth"].map(Into::into).into();
         let removed = [

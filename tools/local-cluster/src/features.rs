@@ -36,7 +36,7 @@ pub struct ServerBuild {
 
 impl ServerBuild {
     fn new(role: Role, id: i32, build: Option<&grpc::Build>) -> Self {
-        let build = build.map(|it| Build::reported(&it.id, it.max_level));
+        let build = build.map(|it| Build::from_report(&it.id, it.max_level));
         let (build, max_level) = build.map(|it| (it.id, it.max_level)).unzip();
         Self { role, id, build, max_level }
     }

@@ -11,7 +11,7 @@ use uuid::Uuid;
 use crate::Usage;
 
 #[derive(Debug, Serialize)]
-pub struct Formatted {
+pub struct FormattedDirectory {
     pub directory: PathBuf,
     pub cluster_id: String,
     pub node_id: i32,
@@ -23,7 +23,10 @@ pub fn random_cluster_id() -> ClusterId {
 }
 
 /// Formats every directory that the server with this configuration uses.
-pub fn format_server(settings: &Settings, cluster_id: ClusterId) -> Result<Vec<Formatted>> {
+pub fn format_server(
+    settings: &Settings,
+    cluster_id: ClusterId,
+) -> Result<Vec<FormattedDirectory>> {
     let formatted = directories(settings)
         .into_iter()
         .map(|directory| format_directory(&directory, cluster_id, settings.node_id()));
@@ -51,10 +54,10 @@ pub fn format_directory(
     directory: &Path,
     cluster_id: ClusterId,
     node_id: i32,
-) -> Result<Formatted, DirectoryError> {
+) -> Result<FormattedDirectory, DirectoryError> {
     let directory_id = Uuid::new_v4();
     directory::format(directory, cluster_id, node_id, directory_id)?;
-    Ok(Formatted {
+    Ok(FormattedDirectory {
         directory: directory.to_owned(),
         cluster_id: cluster_id.to_string(),
         node_id,

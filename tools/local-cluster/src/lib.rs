@@ -59,26 +59,26 @@ mod zookeeper;
 
 pub use apache_kafka::{KafkaCluster, KafkaOptions, KafkaRelease};
 pub use config::set_in_text;
-pub use controllers::{Quorum, describe_quorum, tool_credentials};
-pub use disk::{BadDisk, find_disk_faults};
+pub use controllers::{QuorumResponses, describe_quorum, tool_credentials};
+pub use disk::{FaultyDisk, find_disk_faults};
 pub use features::{Features, ServerBuild};
-pub use health::{Contact, Health, Probe, Reason, StopCheck, Subject, Unchecked};
+pub use health::{Finding, Health, Probe, Reachability, SkippedCheck, StopCheck, Subject};
 pub use network::{LinkFaults, Network};
 pub use ports::BASE_MAX;
 pub use preload::WallClock;
 pub use process::{Process, ProcessState, cpu_ticks};
 pub use rejected_store::RejectedStore;
 pub use restart::wait_until_in_sync;
-pub use start::{Started, UpOptions};
+pub use start::{StartResult, UpOptions};
 pub use state::{ClusterState, Mode, Role, Server, ServerId};
 pub use status::{
     ActiveController, BrokerState, BrokerStatus, ControllerRole, ControllerStatus, QuorumStatus,
     Status, ZooKeeperServerStatus, ZooKeeperStatus,
 };
-pub use stop::Stopped;
-pub use switch::{OutdatedLine, SwitchEnded};
-pub use target::{Target, Which};
-pub use updates::{Known, Updates};
+pub use stop::StopResult;
+pub use switch::{OutdatedLine, SwitchOutcome};
+pub use target::{ServerSelector, Target};
+pub use updates::{MetadataStream, ReceivedMetadata};
 pub use view::{ControllerView, QuorumView};
 pub use zookeeper::can_start_zookeeper;
 
@@ -141,7 +141,7 @@ impl LocalCluster {
     }
 
     /// Enables disk fault injection for the servers that this handle starts.
-    pub fn with_bad_disks(self) -> Result<Self> {
+    pub fn with_disk_faults(self) -> Result<Self> {
         let library = find_disk_faults(&self.binaries)?;
         Ok(Self { disk_faults: Some(library), ..self })
     }
@@ -159,16 +159,15 @@ impl LocalCluster {
 
     /// The handle that skews a server's wall clock. `None` if clock skew is not enabled.
     pub fn wall_clock(&self, server: ServerId) -> Option<WallClock> {
-        self.preload.as_ref().map(|_| WallClock::of(&server.folder(&self.data)))
+        self.preload.as_ref().map(|_| WallClock::of(&server.directory(&self.data)))
     }
 
     /// The handle that injects disk faults into a server. `None` if disk faults are not enabled.
-    pub fn bad_disk(&self, server: ServerId) -> Option<BadDisk> {
-        self.disk_faults.as_ref().map(|_| BadDisk::of(&server.folder(&self.data)))
+    pub fn faulty_disk(&self, server: ServerId) -> Option<FaultyDisk> {
+        self.disk_faults.as_ref().map(|_| FaultyDisk::of(&server.directory(&self.data)))
     }
 
-    /// The cluster's directory.
-    pub fn data(&self) -> &Path {
+    pub fn data_directory(&self) -> &Path {
         &self.data
     }
 
@@ -203,7 +202,7 @@ impl LocalCluster {
     /// the admin user.
     pub fn create_security_files(&mut self) -> Result<secure::SecurityFiles> {
         let files = secure::SecurityFiles::create_local(&self.data.join(secure::DIRECTORY))?;
-        self.client_credentials = secure::administrator(Some(&files))?;
+        self.client_credentials = secure::admin_credentials(Some(&files))?;
         Ok(files)
     }
 
@@ -219,7 +218,7 @@ impl LocalCluster {
 }
 
 /// Removes a server's directory, if it exists.
-fn remove_folder(folder: &Path) -> Result<()> {
+fn remove_directory(folder: &Path) -> Result<()> {
     match std::fs::remove_dir_all(folder) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
             Err(error).context(format!("cannot remove {}", folder.display()))

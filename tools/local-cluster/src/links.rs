@@ -15,7 +15,7 @@ use super::{LocalCluster, Usage};
 impl LocalCluster {
     /// Enables network fault injection. Servers started afterwards reach each other through proxies
     /// in this process, so it must outlive them.
-    pub fn with_links(self) -> Self {
+    pub fn with_network_faults(self) -> Self {
         Self { network: Some(Arc::default()), ..self }
     }
 
@@ -25,7 +25,7 @@ impl LocalCluster {
     }
 
     /// Partitions a server from all other servers. Clients still reach it.
-    pub fn cut_off(&self, server: ServerId) -> Result<()> {
+    pub fn isolate(&self, server: ServerId) -> Result<()> {
         let network = self.network();
         let network = network
             .ok_or_else(|| Usage::new("network fault injection is not enabled for this cluster"))?;
@@ -44,7 +44,7 @@ impl LocalCluster {
         for from in state.servers.iter().filter(|server| server.id.role != Role::ZooKeeper) {
             let (mut peers, mut controllers, mut ensemble) = (Vec::new(), Vec::new(), Vec::new());
             for to in state.servers.iter().filter(|to| to.id != from.id) {
-                let port = network.open(&from.id, &to.id, address(to)).await;
+                let port = network.start_proxy(&from.id, &to.id, address(to)).await;
                 let port = port.with_context(|| format!("cannot start a proxy for {}", to.id))?;
                 let way = format!("127.0.0.1:{port}");
                 match to.id.role {
@@ -55,7 +55,7 @@ impl LocalCluster {
                     controllers.push(way);
                 }
             }
-            let path = from.id.properties(&self.data);
+            let path = from.id.properties_path(&self.data);
             let text = text::read(&path)?;
             let mut text = set_in_text(&text, "janus.peer.address.map", &peers.join(","));
             // Put the proxy addresses directly into `controller.quorum.bootstrap.servers`. Its
@@ -79,15 +79,16 @@ fn address(server: &Server) -> SocketAddr {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::properties::{of_server, render};
+    use crate::properties::{render, server_properties};
     use crate::state::Mode;
 
     /// Checks that no server's config gives it a peer's real address, with which it could bypass
     /// the proxies and an injected network partition.
     #[tokio::test]
-    async fn no_server_knows_a_way_round_the_links() {
+    async fn no_server_can_bypass_the_proxies() {
         let folder = tempfile::tempdir().unwrap();
-        let cluster = LocalCluster::new(folder.path(), Default::default()).unwrap().with_links();
+        let cluster =
+            LocalCluster::new(folder.path(), Default::default()).unwrap().with_network_faults();
         let server = |id, port| Server {
             id,
             port,
@@ -100,13 +101,14 @@ mod tests {
         let state =
             ClusterState::new("id".into(), Mode::Raft, brokers.chain(controllers).collect());
         for server in &state.servers {
-            let path = server.id.properties(folder.path());
+            let path = server.id.properties_path(folder.path());
             fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(path, render(server, &of_server(server, &state, folder.path()))).unwrap();
+            fs::write(path, render(server, &server_properties(server, &state, folder.path())))
+                .unwrap();
         }
         cluster.start_proxies(&state).await.unwrap();
         for server in &state.servers {
-            let text = fs::read_to_string(server.id.properties(folder.path())).unwrap();
+            let text = fs::read_to_string(server.id.properties_path(folder.path())).unwrap();
             // Allow real addresses in the voter list, because `janus.peer.address.map` redirects
             // voters to the proxies by node ID.
             let known = text.lines().filter(|line| !line.starts_with("controller.quorum.voters="));

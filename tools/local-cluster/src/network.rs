@@ -111,12 +111,17 @@ impl<Peer: Clone + Ord + Send + Sync + 'static> Network<Peer> {
 
     /// Starts the proxy through which `from` reaches `to`, which listens at `address`. Returns the
     /// proxy's port.
-    pub async fn open(&self, from: &Peer, to: &Peer, address: SocketAddr) -> io::Result<u16> {
-        self.open_with_retries(from, to, address, ConnectRetries::default()).await
+    pub async fn start_proxy(
+        &self,
+        from: &Peer,
+        to: &Peer,
+        address: SocketAddr,
+    ) -> io::Result<u16> {
+        self.start_proxy_with_retries(from, to, address, ConnectRetries::default()).await
     }
 
-    /// Like [`Self::open`], with a proxy that retries refused connections.
-    pub(crate) async fn open_with_retries(
+    /// Like [`Self::start_proxy`], with a proxy that retries refused connections.
+    pub(crate) async fn start_proxy_with_retries(
         &self,
         from: &Peer,
         to: &Peer,
@@ -131,12 +136,12 @@ impl<Peer: Clone + Ord + Send + Sync + 'static> Network<Peer> {
     }
 
     /// Sets the faults injected into the traffic from `from` to `to`.
-    pub fn set(&self, from: &Peer, to: &Peer, link_faults: LinkFaults) {
+    pub fn set_faults(&self, from: &Peer, to: &Peer, link_faults: LinkFaults) {
         self.link(from, to).link_faults.send_replace(link_faults);
     }
 
     /// Sets the base latency from `from` to `to`. Injected delays are added to it.
-    pub fn set_distance(&self, from: &Peer, to: &Peer, latency: Duration) {
+    pub fn set_base_latency(&self, from: &Peer, to: &Peer, latency: Duration) {
         *lock(&self.link(from, to).distance) = latency;
     }
 
@@ -176,12 +181,12 @@ impl<Peer: Clone + Ord + Send + Sync + 'static> Network<Peer> {
     }
 
     /// The bytes held back by network partitions so far, in one direction.
-    pub fn held(&self, from: &Peer, to: &Peer) -> u64 {
+    pub fn held_bytes(&self, from: &Peer, to: &Peer) -> u64 {
         self.link(from, to).held.load(Ordering::Relaxed)
     }
 
     /// The bytes delivered so far, in one direction.
-    pub fn passed(&self, from: &Peer, to: &Peer) -> u64 {
+    pub fn delivered_bytes(&self, from: &Peer, to: &Peer) -> u64 {
         self.link(from, to).passed.load(Ordering::Relaxed)
     }
 }
@@ -202,7 +207,7 @@ async fn accept_loop(
             accepted = listener.accept() => match accepted {
                 Ok((near, _)) => {
                     let (directions, refused) = (directions.clone(), refused.clone());
-                    connections.spawn(connect(near, address, retries, directions, refused));
+                    connections.spawn(proxy_connection(near, address, retries, directions, refused));
                 }
                 Err(_) => tokio::time::sleep(REFUSED_PAUSE).await,
             },
@@ -236,7 +241,7 @@ async fn reopen(port: u16) -> TcpListener {
 }
 
 /// Proxies one connection until both directions are closed.
-async fn connect(
+async fn proxy_connection(
     near: TcpStream,
     address: SocketAddr,
     retries: ConnectRetries,
@@ -266,7 +271,7 @@ async fn connect(
     };
     let _ = (near.set_nodelay(true), far.set_nodelay(true));
     let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
-    tokio::join!(pass(near_in, far_out, &there), pass(far_in, near_out, &back));
+    tokio::join!(forward(near_in, far_out, &there), forward(far_in, near_out, &back));
 }
 
 /// Sleeps until `due`. If that has passed, returns without waiting for the timer's next tick.
@@ -283,7 +288,7 @@ async fn wait_until_healed(link: &Link) {
     let _ = link_faults.wait_for(|link_faults| !link_faults.cut).await;
 }
 
-async fn pass(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, link: &Link) {
+async fn forward(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, link: &Link) {
     let (sender, mut underway) = mpsc::channel(CHUNKS_MAX);
     let receive = async move {
         let mut buffer = Vec::with_capacity(CHUNK_BYTES);
@@ -335,7 +340,7 @@ mod tests {
     /// How long a test waits to confirm that nothing crosses a partitioned link.
     const SOON: Duration = Duration::from_millis(200);
 
-    struct Pair {
+    struct ProxiedConnection {
         network: Network<u8>,
         near: TcpStream,
         far: TcpStream,
@@ -343,57 +348,66 @@ mod tests {
         port: u16,
     }
 
-    async fn pair() -> Pair {
+    async fn proxied_connection() -> ProxiedConnection {
         let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let network = Network::default();
-        let port = network.open(&1, &2, server.local_addr().unwrap()).await.unwrap();
+        let port = network.start_proxy(&1, &2, server.local_addr().unwrap()).await.unwrap();
         let near = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
         let (far, _) = server.accept().await.unwrap();
-        Pair { network, near, far, server, port }
+        ProxiedConnection { network, near, far, server, port }
     }
 
-    async fn arrives(from: &mut TcpStream, to: &mut TcpStream) -> bool {
-        arrives_within(Duration::from_secs(30), from, to).await
+    async fn data_arrives(from: &mut TcpStream, to: &mut TcpStream) -> bool {
+        data_arrives_within(Duration::from_secs(30), from, to).await
     }
 
-    async fn arrives_within(limit: Duration, from: &mut TcpStream, to: &mut TcpStream) -> bool {
+    async fn data_arrives_within(
+        limit: Duration,
+        from: &mut TcpStream,
+        to: &mut TcpStream,
+    ) -> bool {
         from.write_all(b"x").await.unwrap();
         tokio::time::timeout(limit, to.read_exact(&mut [0])).await.is_ok()
     }
 
     #[tokio::test]
-    async fn a_cut_link_drops_and_a_healed_one_heals() {
-        let Pair { network, mut near, mut far, server, port } = pair().await;
-        assert!(arrives(&mut near, &mut far).await && arrives(&mut far, &mut near).await);
+    async fn a_partitioned_link_holds_traffic_until_it_is_healed() {
+        let ProxiedConnection { network, mut near, mut far, server, port } =
+            proxied_connection().await;
+        assert!(data_arrives(&mut near, &mut far).await && data_arrives(&mut far, &mut near).await);
 
-        network.set(&1, &2, LinkFaults { cut: true, ..LinkFaults::default() });
-        assert!(!arrives_within(SOON, &mut near, &mut far).await, "the link is cut");
-        while network.held(&1, &2) < 1 {
+        network.set_faults(&1, &2, LinkFaults { cut: true, ..LinkFaults::default() });
+        assert!(!data_arrives_within(SOON, &mut near, &mut far).await, "the link is cut");
+        while network.held_bytes(&1, &2) < 1 {
             tokio::time::sleep(REFUSED_PAUSE).await;
         }
-        assert!(arrives(&mut far, &mut near).await, "the other direction is not");
+        assert!(data_arrives(&mut far, &mut near).await, "the other direction is not");
         let _knocks = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
         assert!(tokio::time::timeout(SOON, server.accept()).await.is_err(), "nobody gets through");
 
         network.heal();
         far.read_exact(&mut [0]).await.unwrap();
         server.accept().await.unwrap();
-        assert!(arrives(&mut near, &mut far).await);
-        assert_eq!(network.passed(&1, &2), 3);
+        assert!(data_arrives(&mut near, &mut far).await);
+        assert_eq!(network.delivered_bytes(&1, &2), 3);
     }
 
     #[tokio::test]
-    async fn a_slow_link_delivers_late_and_whole() {
-        let Pair { network, mut near, mut far, .. } = pair().await;
+    async fn a_slow_link_delays_data_without_losing_any() {
+        let ProxiedConnection { network, mut near, mut far, .. } = proxied_connection().await;
         let delay = Duration::from_millis(100);
-        network.set(&1, &2, LinkFaults { delay, ..LinkFaults::default() });
+        network.set_faults(&1, &2, LinkFaults { delay, ..LinkFaults::default() });
         let begin = Instant::now();
         near.write_all(b"late").await.unwrap();
         let mut text = [0; 4];
         far.read_exact(&mut text).await.unwrap();
         assert!(begin.elapsed() >= delay && &text == b"late");
 
-        network.set(&1, &2, LinkFaults { bytes_per_s: Some(1_000_000), ..LinkFaults::default() });
+        network.set_faults(
+            &1,
+            &2,
+            LinkFaults { bytes_per_s: Some(1_000_000), ..LinkFaults::default() },
+        );
         let (begin, sent) = (Instant::now(), vec![7; 300_000]);
         let (written, mut received) = (near.write_all(&sent), vec![0; sent.len()]);
         let (written, read) = tokio::join!(written, far.read_exact(&mut received));
@@ -403,14 +417,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn distance_survives_healing_and_is_measured() {
-        let Pair { network, mut near, mut far, .. } = pair().await;
-        network.set_distance(&1, &2, Duration::from_millis(30));
-        network.set_distance(&2, &1, Duration::from_millis(50));
+    async fn base_latency_survives_healing_and_is_measured() {
+        let ProxiedConnection { network, mut near, mut far, .. } = proxied_connection().await;
+        network.set_base_latency(&1, &2, Duration::from_millis(30));
+        network.set_base_latency(&2, &1, Duration::from_millis(50));
         network.heal();
         assert_eq!(network.round_trip(&1, &2), None);
         let begin = Instant::now();
-        assert!(arrives(&mut near, &mut far).await && arrives(&mut far, &mut near).await);
+        assert!(data_arrives(&mut near, &mut far).await && data_arrives(&mut far, &mut near).await);
         assert!(
             (Duration::from_millis(80)..=begin.elapsed())
                 .contains(&network.round_trip(&1, &2).unwrap())
@@ -424,7 +438,7 @@ mod tests {
         let (network, address) = (Network::default(), server.local_addr().unwrap());
         let connect = async |count| {
             let retries = ConnectRetries { count, backoff: REFUSED_PAUSE };
-            let port = network.open_with_retries(&1, &2, address, retries).await.unwrap();
+            let port = network.start_proxy_with_retries(&1, &2, address, retries).await.unwrap();
             TcpStream::connect(("127.0.0.1", port)).await.unwrap()
         };
         assert!(matches!(connect(2).await.read(&mut [0]).await, Ok(0) | Err(_)));
@@ -433,12 +447,13 @@ mod tests {
         let mut near = connect(10_000).await;
         assert!(tokio::time::timeout(SOON, near.read(&mut [0])).await.is_err(), "it was closed");
         let (mut far, _) = server.listen(1).unwrap().accept().await.unwrap();
-        assert!(arrives(&mut near, &mut far).await);
+        assert!(data_arrives(&mut near, &mut far).await);
     }
 
     #[tokio::test]
-    async fn the_death_of_a_server_is_seen_through_the_proxy() {
-        let Pair { network: _network, mut near, far, server, port } = pair().await;
+    async fn a_server_exit_is_visible_through_the_proxy() {
+        let ProxiedConnection { network: _network, mut near, far, server, port } =
+            proxied_connection().await;
         let address = server.local_addr().unwrap();
         drop((far, server));
         assert!(matches!(near.read(&mut [0]).await, Ok(0) | Err(_)));

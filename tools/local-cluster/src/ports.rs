@@ -68,7 +68,7 @@ impl Ports {
     }
 
     /// The servers of a cluster of this size, in startup order.
-    pub(super) fn servers(self, sizes: Sizes) -> Vec<Server> {
+    pub(super) fn servers(self, sizes: ServerCounts) -> Vec<Server> {
         let zookeepers = (1..=sizes.zookeepers).map(|id| Server {
             id: ServerId::zookeeper(id),
             port: self.zookeeper(id),
@@ -90,7 +90,7 @@ impl Ports {
 
 /// How many servers of each kind need ports.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Sizes {
+pub(super) struct ServerCounts {
     pub brokers: i32,
     pub controllers: i32,
     pub zookeepers: i32,
@@ -99,11 +99,11 @@ pub(super) struct Sizes {
 /// Port reservations that keep other `janus` processes from choosing the same ports. Released on
 /// drop.
 #[derive(Debug, Default)]
-pub(super) struct Claims(Vec<UnixListener>);
+pub(super) struct PortReservations(Vec<UnixListener>);
 
-impl Claims {
+impl PortReservations {
     /// Reserves one port. Returns false if it is already reserved or in use.
-    pub(super) fn add(&mut self, port: u16) -> bool {
+    pub(super) fn reserve(&mut self, port: u16) -> bool {
         let name = format!("janus-port-{port}");
         let claim = SocketAddr::from_abstract_name(name)
             .and_then(|address| UnixListener::bind_addr(&address));
@@ -119,7 +119,7 @@ impl Claims {
 
 /// Assigns servers to the first entirely free block of ports, starting at `base`. A base of 0 means
 /// any.
-pub(super) fn choose(base: u16, sizes: Sizes) -> Option<(Vec<Server>, Claims)> {
+pub(super) fn choose(base: u16, sizes: ServerCounts) -> Option<(Vec<Server>, PortReservations)> {
     find(base, |ports| ports.servers(sizes))
 }
 
@@ -127,7 +127,7 @@ pub(super) fn choose(base: u16, sizes: Sizes) -> Option<(Vec<Server>, Claims)> {
 pub(super) fn find(
     base: u16,
     servers: impl Fn(Ports) -> Vec<Server>,
-) -> Option<(Vec<Server>, Claims)> {
+) -> Option<(Vec<Server>, PortReservations)> {
     let first = if base == 0 { 10_000 + (std::process::id() % 20 * 1000) as u16 } else { base };
     // If the requested port is above `PORT_MAX`, extend the search up to `BASE_MAX`.
     let last = if first > PORT_MAX { BASE_MAX } else { PORT_MAX };
@@ -135,8 +135,8 @@ pub(super) fn find(
     let below = (10_000..first).step_by(BLOCK_STEP as usize);
     above.chain(below).find_map(|base| {
         let servers = servers(Ports { base });
-        let mut claims = Claims::default();
-        let free = servers.iter().flat_map(Server::ports).all(|port| claims.add(port));
+        let mut claims = PortReservations::default();
+        let free = servers.iter().flat_map(Server::ports).all(|port| claims.reserve(port));
         free.then_some((servers, claims))
     })
 }
@@ -151,10 +151,10 @@ mod tests {
     use super::super::state::zookeeper_ports;
     use super::*;
 
-    const SIZES: Sizes = Sizes { brokers: 3, controllers: 3, zookeepers: 3 };
+    const SIZES: ServerCounts = ServerCounts { brokers: 3, controllers: 3, zookeepers: 3 };
 
     #[test]
-    fn ranges_of_one_block_do_not_meet() {
+    fn port_ranges_of_one_block_do_not_overlap() {
         let ports = Ports { base: 9092 };
         assert_eq!(ports.broker(1), 9092);
         assert_eq!(ports.controller(101), 9193);
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_with_a_taken_port_is_passed_over() {
+    fn a_block_with_a_port_in_use_is_skipped() {
         let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let wanted = taken.local_addr().unwrap().port() - 1;
         let (servers, _claims) = choose(wanted, SIZES).unwrap();
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claimed_block_is_passed_over_until_the_claim_ends() {
+    fn a_reserved_block_is_skipped_until_it_is_released() {
         let port = |servers: &[Server]| servers.iter().map(|server| server.port).min().unwrap();
         let (first, claims) = choose(0, SIZES).unwrap();
         let (second, _held) = choose(port(&first), SIZES).unwrap();

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use crate::disk::BadDisk;
+use crate::disk::FaultyDisk;
 use crate::network::{ConnectRetries, Network};
 use crate::state::{Role, Server, ServerId, zookeeper_ports};
 
@@ -51,7 +51,7 @@ pub(crate) fn variables(
     preload: Option<&Path>,
     disk_faults: Option<&Path>,
 ) -> Vec<(&'static str, OsString)> {
-    let mut all = disk_faults.map(|it| BadDisk::of(directory).variables(it)).unwrap_or_default();
+    let mut all = disk_faults.map(|it| FaultyDisk::of(directory).variables(it)).unwrap_or_default();
     if let Some(library) = preload {
         all.extend([
             ("LD_PRELOAD", library.into()),
@@ -81,12 +81,13 @@ pub(crate) async fn write_routes(
         for to in servers.iter().filter(|to| to.id != from.id) {
             for port in to.ports() {
                 let (address, retries) = (([127, 0, 0, 1], port).into(), connect_retries(to, port));
-                let proxy = network.open_with_retries(&from.id, &to.id, address, retries).await;
+                let proxy =
+                    network.start_proxy_with_retries(&from.id, &to.id, address, retries).await;
                 let proxy = proxy.with_context(|| format!("cannot start a proxy for {}", to.id))?;
                 routes += &format!("{port} {proxy}\n");
             }
         }
-        let path = from.id.folder(data).join(ROUTES);
+        let path = from.id.directory(data).join(ROUTES);
         fs::write(&path, routes).with_context(|| format!("cannot write {}", path.display()))?;
     }
     Ok(())

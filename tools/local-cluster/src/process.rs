@@ -94,7 +94,7 @@ impl Process {
 
     /// Sends a signal. Returns false if the process has exited.
     pub fn signal(&self, signal: Signal) -> io::Result<bool> {
-        let Some(pidfd) = self.open()? else { return Ok(false) };
+        let Some(pidfd) = self.open_pidfd()? else { return Ok(false) };
         match pidfd_send_signal(&pidfd, signal) {
             Ok(()) => Ok(true),
             Err(rustix::io::Errno::SRCH) => Ok(false),
@@ -121,7 +121,7 @@ impl Process {
     }
 
     /// Waits for the process to exit. Returns false if it is still running after `limit`.
-    pub async fn ended_within(&self, limit: Duration) -> bool {
+    pub async fn exits_within(&self, limit: Duration) -> bool {
         let ended = async {
             while self.is_alive() {
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -131,7 +131,7 @@ impl Process {
     }
 
     /// Opens a pidfd for this process. `None` if it has exited.
-    fn open(&self) -> io::Result<Option<OwnedFd>> {
+    fn open_pidfd(&self) -> io::Result<Option<OwnedFd>> {
         let Some(pid) = Pid::from_raw(self.pid) else { return Ok(None) };
         let pidfd = match pidfd_open(pid, PidfdFlags::empty()) {
             Ok(pidfd) => pidfd,
@@ -174,9 +174,9 @@ mod tests {
         assert_eq!(process.state(), ProcessState::Paused);
         process.resume().await.unwrap();
         assert_eq!(process.state(), ProcessState::Running);
-        assert!(!process.ended_within(Duration::from_millis(1)).await);
+        assert!(!process.exits_within(Duration::from_millis(1)).await);
         assert!(process.signal(Signal::KILL).unwrap());
-        assert!(process.ended_within(Duration::from_secs(60)).await);
+        assert!(process.exits_within(Duration::from_secs(60)).await);
         assert_eq!(process.state(), ProcessState::Gone);
         assert!(!process.signal(Signal::KILL).unwrap());
     }

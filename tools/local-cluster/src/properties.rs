@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use config::{Scope, Usage, property_line, set_in_text};
+use config::{Scope, Support, property_line, set_in_text};
 
 use super::environment::Environment;
 use super::state::{ClusterState, Role, Server, endpoints};
@@ -14,10 +14,14 @@ pub(super) const SECRET_FILE: &str = "secret";
 pub(super) type Properties = Vec<(String, String)>;
 
 /// The settings that make `server` a member of this cluster, with the defaults of a local cluster.
-pub(super) fn of_server(server: &Server, cluster: &ClusterState, data: &Path) -> Properties {
+pub(super) fn server_properties(
+    server: &Server,
+    cluster: &ClusterState,
+    data: &Path,
+) -> Properties {
     let mut properties = Properties::new();
     let mut set = |key: &str, value: String| properties.push((key.to_owned(), value));
-    own(server, cluster.security.is_some(), data)
+    server_specific_settings(server, cluster.security.is_some(), data)
         .into_iter()
         .for_each(|(key, value)| set(key, value));
     set("janus.cluster.secret.file", data.join(SECRET_FILE).display().to_string());
@@ -32,7 +36,7 @@ pub(super) fn of_server(server: &Server, cluster: &ClusterState, data: &Path) ->
             "PLAINTEXT:PLAINTEXT,REPLICATION:PLAINTEXT".into(),
         ),
         Role::Controller => {
-            let (key, value) = mode_of_controller(cluster);
+            let (key, value) = mode_setting(cluster);
             if cluster.security.is_some() && cluster.of_role(Role::ZooKeeper).next().is_some() {
                 set(crate::secure::DEDICATED_ENSEMBLE, cluster.own_zookeeper_connect());
             }
@@ -42,7 +46,7 @@ pub(super) fn of_server(server: &Server, cluster: &ClusterState, data: &Path) ->
     }
     for (key, value) in defaults(cluster.of_role(Role::Broker).count()) {
         // Omit keys that Janus ignores, because every server would warn about them.
-        let used = config::server_key(key).is_some_and(|key| key.usage == Usage::Used);
+        let used = config::server_key(key).is_some_and(|key| key.usage == Support::Used);
         // Filter by role but not by metadata mode, because the cluster may switch modes later.
         if used && applies(key, server.id.role) {
             set(key, value);
@@ -57,7 +61,7 @@ pub(super) fn of_server(server: &Server, cluster: &ClusterState, data: &Path) ->
 }
 
 /// The setting that selects the metadata mode: the ZooKeeper connect string or the raft voters.
-pub(super) fn mode_of_controller(cluster: &ClusterState) -> (&'static str, String) {
+pub(super) fn mode_setting(cluster: &ClusterState) -> (&'static str, String) {
     if let Some(connect) = cluster.zookeeper_connect() {
         return ("zookeeper.connect", connect);
     }
@@ -92,7 +96,7 @@ pub(super) fn applies(key: &str, role: Role) -> bool {
     let is_shared = |listener: &str| {
         ["CONTROLLER", config::METRICS_LISTENER].iter().any(|it| it.eq_ignore_ascii_case(listener))
     };
-    if config::listener_key(key).is_some_and(|(listener, _)| !is_shared(listener)) {
+    if config::parse_listener_key(key).is_some_and(|(listener, _)| !is_shared(listener)) {
         return role == Role::Broker;
     }
     if config::providers::is_provider_key(key) {
@@ -127,9 +131,9 @@ pub(super) fn check_overrides(
     };
     let own = set.iter().filter(|(key, _)| applies(key, server.id.role));
     let overrides = Vec::from_iter(own.map(|(key, value)| format!("{key}={value}")));
-    let loaded = config::Server::load(
+    let loaded = config::ServerConfig::load(
         role,
-        &server.id.properties(data),
+        &server.id.properties_path(data),
         &overrides,
         Environment::of(cluster).kept.into_iter(),
     );
@@ -163,24 +167,32 @@ pub(super) fn render(server: &Server, properties: &Properties) -> String {
 
 /// Derives a new broker's properties file from the `text` of an existing one, preserving the user's
 /// edits.
-pub(super) fn for_sibling(text: &str, server: &Server, secure: bool, data: &Path) -> String {
+pub(super) fn derive_for_new_broker(
+    text: &str,
+    server: &Server,
+    secure: bool,
+    data: &Path,
+) -> String {
     let header = format!(
         "# {}, written by `janus brokers add`. Restart the server to apply changes.",
         server.id
     );
     let settings = text.lines().filter(|line| !line.starts_with("# broker "));
     let text = std::iter::once(header.as_str()).chain(settings).collect::<Vec<_>>().join("\n");
-    own(server, secure, data)
+    server_specific_settings(server, secure, data)
         .into_iter()
         .fold(text, |text, (key, value)| set_in_text(&text, key, &value))
 }
 
-/// The settings that are unique to this server.
-fn own(server: &Server, secure: bool, data: &Path) -> Vec<(&'static str, String)> {
+fn server_specific_settings(
+    server: &Server,
+    secure: bool,
+    data: &Path,
+) -> Vec<(&'static str, String)> {
     let mut own = vec![
         ("node.id", server.id.id.to_string()),
         ("listeners", listeners(server, secure)),
-        ("log.dirs", server.id.folder(data).join("data").display().to_string()),
+        ("log.dirs", server.id.directory(data).join("data").display().to_string()),
     ];
     own.extend(server.metrics_endpoint().map(|endpoint| ("janus.metrics.listener", endpoint)));
     own
@@ -218,11 +230,11 @@ mod tests {
     fn properties(id: ServerId, brokers: i32) -> String {
         let cluster = cluster(brokers);
         let server = cluster.server(id).unwrap();
-        render(server, &of_server(server, &cluster, Path::new("/data")))
+        render(server, &server_properties(server, &cluster, Path::new("/data")))
     }
 
     #[test]
-    fn a_controller_knows_its_fellow_voters() {
+    fn a_controller_is_configured_with_all_voters() {
         let text = properties(ServerId::controller(102), 3);
         assert!(text.contains("node.id=102\nlisteners=CONTROLLER://127.0.0.1:9194\n"), "{text}");
         let voters = "voters=101@127.0.0.1:9193,102@127.0.0.1:9194,103@127.0.0.1:9195\n";
@@ -235,7 +247,8 @@ mod tests {
         let mut cluster = cluster(1);
         cluster.security = Some(SecurityFiles::create_local(directory.path()).unwrap());
         let client_auth = |id| {
-            let properties = of_server(cluster.server(id).unwrap(), &cluster, directory.path());
+            let properties =
+                server_properties(cluster.server(id).unwrap(), &cluster, directory.path());
             properties.into_iter().find(|(key, _)| key == "ssl.client.auth").map(|it| it.1)
         };
         assert_eq!(client_auth(ServerId::controller(101)).as_deref(), Some("required"));
@@ -252,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_further_broker_has_the_settings_of_the_others() {
+    fn an_added_broker_has_the_settings_of_the_others() {
         let text = properties(ServerId::broker(1), 3) + "log.retention.ms=1000\n";
         let server = Server {
             id: ServerId::broker(4),
@@ -261,7 +274,7 @@ mod tests {
             metrics_port: Some(9495),
             process: None,
         };
-        let text = for_sibling(&text, &server, false, Path::new("/data"));
+        let text = derive_for_new_broker(&text, &server, false, Path::new("/data"));
         assert!(text.starts_with("# broker 4, "), "{text}");
         for line in [
             "node.id=4",

@@ -9,8 +9,8 @@ use kafka::ErrorCode;
 use kafka::messages::create_topics::CreatableTopic;
 use kafka::messages::{CreateTopicsRequest, MetadataRequest};
 
-use super::controllers::{Quorum, describe_quorum};
-use super::health::missing_vote;
+use super::controllers::{QuorumResponses, describe_quorum};
+use super::health::add_voter_command;
 use super::state::{ClusterState, Role, ServerId};
 use super::view::{QuorumView, View, describe_cluster};
 use super::{LocalCluster, POLL_INTERVAL, zookeeper};
@@ -32,10 +32,9 @@ const REJECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// are delayed while the controller compares the replicas' logs.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A server that has exited.
 #[derive(Debug, thiserror::Error)]
 #[error("{id} exited before it was ready\n{log}")]
-pub(super) struct Ended {
+pub(super) struct ServerExited {
     pub id: ServerId,
     /// The path and the last lines of the exited server's log file.
     log: String,
@@ -46,7 +45,7 @@ impl LocalCluster {
     /// server exits, or after a timeout.
     pub async fn wait_until_ready(&self) -> Result<()> {
         let state = self.state()?;
-        let all: Vec<ServerId> = state.needed().map(|server| server.id).collect();
+        let all: Vec<ServerId> = state.needed_servers().map(|server| server.id).collect();
         self.wait_until_serving(&all).await?;
         wait_until_topics_can_be_created(&self.bootstrap_at(state.bootstrap())).await
     }
@@ -67,7 +66,7 @@ impl LocalCluster {
     ) -> Result<Vec<String>> {
         let state = self.state()?;
         let start = Instant::now();
-        let mut probe = Probe::new(self, &state, servers)?;
+        let mut probe = ReadinessProbe::new(self, &state, servers)?;
         let mut waiting: Vec<ServerId> = probe.waiting.keys().copied().collect();
         let polled =
             tokio::time::timeout(timeout, self.poll(&state, &mut probe, &mut waiting)).await;
@@ -99,13 +98,13 @@ impl LocalCluster {
     async fn poll(
         &self,
         state: &ClusterState,
-        probe: &mut Probe,
+        probe: &mut ReadinessProbe,
         waiting: &mut Vec<ServerId>,
     ) -> Result<Vec<String>> {
         let (mut advice, mut diagnosed_at, mut was_halted) = (Vec::new(), Instant::now(), false);
         let mut rejected_since = None;
         loop {
-            match probe.ask().await {
+            match probe.poll_pending().await {
                 Some(error) => {
                     if rejected_since.get_or_insert_with(Instant::now).elapsed()
                         >= REJECTION_TIMEOUT
@@ -127,7 +126,7 @@ impl LocalCluster {
                     conflict => was_halted = conflict.is_some(),
                 }
                 probe.waiting.retain(|id, (endpoint, _)| {
-                    let Some(command) = self.vote_command(*id, endpoint, &quorum) else {
+                    let Some(command) = self.add_voter_command(*id, endpoint, &quorum) else {
                         return true;
                     };
                     advice.push(format!("{id} is running but is not a voter; run `{command}`"));
@@ -141,7 +140,7 @@ impl LocalCluster {
             }
             for id in probe.waiting.keys() {
                 if !state.server(*id)?.is_alive() {
-                    return Err(Ended { id: *id, log: self.log_tail(*id) }.into());
+                    return Err(ServerExited { id: *id, log: self.log_tail(*id) }.into());
                 }
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -150,7 +149,12 @@ impl LocalCluster {
 
     /// The command to suggest if the controller is not a voter. The raft leader never contacts such
     /// a controller, so it would never become ready.
-    fn vote_command(&self, id: ServerId, endpoint: &str, quorum: &Quorum) -> Option<String> {
+    fn add_voter_command(
+        &self,
+        id: ServerId,
+        endpoint: &str,
+        quorum: &QuorumResponses,
+    ) -> Option<String> {
         let reply = quorum
             .view
             .as_ref()
@@ -159,7 +163,7 @@ impl LocalCluster {
             return None;
         }
         let directory = id.meta_property(&self.data, "directory.id");
-        missing_vote(
+        add_voter_command(
             id.id,
             endpoint,
             QuorumView::of_reply(reply).controllers.get(&id.id),
@@ -197,7 +201,7 @@ async fn wait_for_leaders(
 }
 
 /// The servers that are not ready yet, with any open connections to them.
-struct Probe {
+struct ReadinessProbe {
     /// The IDs of the brokers being waited for. Each is ready once it sees all of them as unfenced.
     brokers: Vec<i32>,
     waiting: BTreeMap<ServerId, (String, Option<Connection>)>,
@@ -206,7 +210,7 @@ struct Probe {
     client_credentials: client::Credentials,
 }
 
-impl Probe {
+impl ReadinessProbe {
     fn new(cluster: &LocalCluster, state: &ClusterState, servers: &[ServerId]) -> Result<Self> {
         let mut waiting = BTreeMap::new();
         for id in servers {
@@ -227,17 +231,17 @@ impl Probe {
 
     /// Polls all pending servers concurrently and removes those that are ready. Returns a rejected
     /// login, if any.
-    async fn ask(&mut self) -> Option<ClientError> {
+    async fn poll_pending(&mut self) -> Option<ClientError> {
         let questions = std::mem::take(&mut self.waiting).into_iter();
         let questions = questions.map(|(id, (endpoint, connection))| {
             let probe = &*self;
             async move {
                 let answer = match id.role {
-                    Role::Broker => probe.broker(&endpoint, connection).await,
-                    Role::Controller => probe.controller(&endpoint).await,
-                    Role::ZooKeeper => match zookeeper::part(&endpoint).await {
-                        Some(_) => Answer::Serves,
-                        None => Answer::NotYet(None),
+                    Role::Broker => probe.check_broker(&endpoint, connection).await,
+                    Role::Controller => probe.check_controller(&endpoint).await,
+                    Role::ZooKeeper => match zookeeper::ensemble_role(&endpoint).await {
+                        Some(_) => Readiness::Serves,
+                        None => Readiness::NotYet(None),
                     },
                 };
                 (id, endpoint, answer)
@@ -247,9 +251,9 @@ impl Probe {
         let mut rejection = None;
         for (id, endpoint, answer) in answers {
             let connection = match answer {
-                Answer::Serves => continue,
-                Answer::NotYet(connection) => connection,
-                Answer::Rejected(error) => {
+                Readiness::Serves => continue,
+                Readiness::NotYet(connection) => connection,
+                Readiness::Rejected(error) => {
                     rejection = Some(error);
                     None
                 }
@@ -259,35 +263,35 @@ impl Probe {
         rejection
     }
 
-    async fn broker(&self, endpoint: &str, connection: Option<Connection>) -> Answer {
+    async fn check_broker(&self, endpoint: &str, connection: Option<Connection>) -> Readiness {
         let connection = match connection {
             Some(connection) => Ok(connection),
             None => Connection::open(endpoint, &self.client_credentials, RESPONSE_TIMEOUT).await,
         };
         let mut connection = match connection {
             Ok(connection) => connection,
-            Err(error @ ClientError::Authentication { .. }) => return Answer::Rejected(error),
-            Err(_) => return Answer::NotYet(None),
+            Err(error @ ClientError::Authentication { .. }) => return Readiness::Rejected(error),
+            Err(_) => return Readiness::NotYet(None),
         };
-        match knows(&mut connection, &self.brokers).await {
-            Ok(true) => Answer::Serves,
-            Ok(false) => Answer::NotYet(Some(connection)),
-            Err(_) => Answer::NotYet(None),
+        match sees_brokers_unfenced(&mut connection, &self.brokers).await {
+            Ok(true) => Readiness::Serves,
+            Ok(false) => Readiness::NotYet(Some(connection)),
+            Err(_) => Readiness::NotYet(None),
         }
     }
 
-    async fn controller(&self, endpoint: &str) -> Answer {
+    async fn check_controller(&self, endpoint: &str) -> Readiness {
         let endpoints = [endpoint.to_owned()];
         match describe_quorum(&endpoints, &self.cluster_id, &self.credentials).await.active() {
-            Some(_) => Answer::Serves,
-            None => Answer::NotYet(None),
+            Some(_) => Readiness::Serves,
+            None => Readiness::NotYet(None),
         }
     }
 }
 
 /// Whether a broker sees all the given brokers as unfenced. A Metadata response is not enough: it
 /// also lists a restarted broker that is still fenced.
-pub(super) async fn knows(
+pub(super) async fn sees_brokers_unfenced(
     connection: &mut Connection,
     brokers: &[i32],
 ) -> Result<bool, ClientError> {
@@ -296,7 +300,7 @@ pub(super) async fn knows(
     Ok(brokers.iter().all(|id| view.brokers.get(id).is_some_and(|it| !it.fenced)))
 }
 
-enum Answer {
+enum Readiness {
     Serves,
     NotYet(Option<Connection>),
     Rejected(ClientError),
@@ -314,7 +318,7 @@ async fn wait_until_topics_can_be_created(bootstrap: &Bootstrap) -> Result<()> {
     let request =
         CreateTopicsRequest { topics: vec![topic], validate_only: true, ..Default::default() };
     loop {
-        let error = match first_answer(bootstrap, &request).await {
+        let error = match try_create_topic(bootstrap, &request).await {
             Ok(ErrorCode::None | ErrorCode::TopicAlreadyExists) => return Ok(()),
             Ok(error) => anyhow!("topics cannot be created: {error}"),
             Err(error) => error,
@@ -326,7 +330,10 @@ async fn wait_until_topics_can_be_created(bootstrap: &Bootstrap) -> Result<()> {
     }
 }
 
-async fn first_answer(bootstrap: &Bootstrap, request: &CreateTopicsRequest) -> Result<ErrorCode> {
+async fn try_create_topic(
+    bootstrap: &Bootstrap,
+    request: &CreateTopicsRequest,
+) -> Result<ErrorCode> {
     let response = Client::connect(bootstrap).await?.call_controller(request).await?;
     let topic = response.topics.first().context("the response contains no topic")?;
     Ok(topic.error_code.into())

@@ -8,7 +8,7 @@ use super::environment::Environment;
 use super::state::{ClusterState, Role, ServerId};
 use super::view::{PartitionView, View};
 use super::{LocalCluster, POLL_INTERVAL, zookeeper};
-use client::{Bootstrap, Client, Copies, WaitPolicy};
+use client::{Bootstrap, CatchUpTracker, Client, WaitPolicy};
 
 impl LocalCluster {
     /// Restarts a server gracefully and waits until it is ready. Returns false if the shutdown
@@ -30,7 +30,7 @@ impl LocalCluster {
             Role::ZooKeeper => return Ok(()),
         };
         let variables = Environment::of(&self.state()?).kept.into_iter();
-        match config::Server::load(role, &id.properties(&self.data), &[], variables) {
+        match config::ServerConfig::load(role, &id.properties_path(&self.data), &[], variables) {
             Ok(_) => Ok(()),
             Err(errors) => bail!("{id} was not restarted; correct its configuration:\n{errors}"),
         }
@@ -46,14 +46,14 @@ impl LocalCluster {
         mut restarted: impl FnMut(ServerId),
     ) -> Result<()> {
         let state = self.state()?;
-        if let Some(down) = state.needed().find(|server| !server.is_alive()) {
+        if let Some(down) = state.needed_servers().find(|server| !server.is_alive()) {
             let id = down.id;
             bail!(
                 "{id} is down, so a rolling restart could cause an outage; start it first with \
                  `janus start {id}`"
             );
         }
-        state.needed().try_for_each(|server| self.check_configuration(server.id))?;
+        state.needed_servers().try_for_each(|server| self.check_configuration(server.id))?;
         for broker in state.of_role(Role::Broker) {
             self.wait_until_in_sync(wait_policy).await?;
             self.restart(broker.id).await?;
@@ -61,12 +61,12 @@ impl LocalCluster {
         }
         self.wait_until_in_sync(wait_policy).await?;
         let active = ServerId::controller(self.active_controller().await?);
-        for id in last(active, &state) {
+        for id in restart_order(active, &state) {
             self.restart(id).await?;
             restarted(id);
         }
-        if state.needed().any(|server| server.id.role == Role::ZooKeeper) {
-            for id in last(zookeeper::leader(&state).await?, &state) {
+        if state.needed_servers().any(|server| server.id.role == Role::ZooKeeper) {
+            for id in restart_order(zookeeper::leader(&state).await?, &state) {
                 self.restart(id).await?;
                 restarted(id);
             }
@@ -84,12 +84,13 @@ impl LocalCluster {
 /// catching up.
 pub async fn wait_until_in_sync(bootstrap: &Bootstrap, wait_policy: &WaitPolicy) -> Result<()> {
     let mut client = Client::connect_with(bootstrap, wait_policy.clone()).await?;
-    let mut copies = Copies::new(wait_policy);
+    let mut copies = CatchUpTracker::new(wait_policy);
     loop {
         let view = View::fetch(&mut client).await?;
-        let behind = view.partitions.iter().filter(|it| it.misses_replicas());
+        let behind = view.partitions.iter().filter(|it| it.is_under_replicated());
         let name = |it: &PartitionView| (it.topic.to_string(), it.partition);
-        let behind: BTreeMap<_, _> = behind.map(|it| (name(it), it.missing())).collect();
+        let behind: BTreeMap<_, _> =
+            behind.map(|it| (name(it), it.out_of_sync_replicas())).collect();
         if behind.is_empty() {
             return Ok(());
         }
@@ -99,7 +100,7 @@ pub async fn wait_until_in_sync(bootstrap: &Bootstrap, wait_policy: &WaitPolicy)
 }
 
 /// Returns the restart order for the servers of one role, with their leader, `leading`, last.
-fn last(leading: ServerId, state: &ClusterState) -> Vec<ServerId> {
+fn restart_order(leading: ServerId, state: &ClusterState) -> Vec<ServerId> {
     let mut ids: Vec<ServerId> = state.of_role(leading.role).map(|server| server.id).collect();
     ids.sort_by_key(|id| *id == leading);
     ids

@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use client::Credentials;
 use security::{ScramCredential, ScramMechanism};
 use serde::{Deserialize, Serialize};
-use tls::issue::Authority;
+use tls::issue::CertificateAuthority;
 use uuid::Uuid;
 
 use crate::Usage;
@@ -40,7 +40,7 @@ fips-mode=false
 
 /// What [`SecurityFiles::create`] issues certificates for.
 #[derive(Debug)]
-pub struct Certificates<'a> {
+pub struct CertificateOptions<'a> {
     pub hosts: &'a [String],
     /// The directory where the security files will be installed on each host. `None` if they are
     /// used from where they are generated.
@@ -56,7 +56,7 @@ pub struct Certificates<'a> {
 pub struct SecurityFiles(PathBuf);
 
 /// The administrator's credentials, or plaintext if `files` is `None`.
-pub fn administrator(files: Option<&SecurityFiles>) -> Result<Credentials> {
+pub fn admin_credentials(files: Option<&SecurityFiles>) -> Result<Credentials> {
     let credentials = files.map(|it| Credentials::read(&it.path(CLIENT_PROPERTIES)));
     Ok(credentials.transpose()?.unwrap_or_default())
 }
@@ -64,10 +64,10 @@ pub fn administrator(files: Option<&SecurityFiles>) -> Result<Credentials> {
 impl SecurityFiles {
     /// Creates any missing security files. The CA, passwords and edited settings are never
     /// replaced.
-    pub fn create(directory: &Path, wanted: &Certificates<'_>) -> Result<Self> {
+    pub fn create(directory: &Path, wanted: &CertificateOptions<'_>) -> Result<Self> {
         wanted.hosts.iter().try_for_each(|host| check_host(host))?;
         let files = Self(std::path::absolute(directory).context("invalid output directory")?);
-        let authority = files.authority()?;
+        let authority = files.load_or_create_ca()?;
         let issue = |path: PathBuf, name: &str, hosts: &[&str]| -> Result<()> {
             if wanted.renew || !path.exists() {
                 let pem = authority.issue(name, hosts, wanted.days).with_context(|| {
@@ -79,26 +79,26 @@ impl SecurityFiles {
         };
         issue(files.path("admin.pem"), "admin", &[])?;
         files.write_client_files()?;
-        let secret = keep(&files.path("secret"), &random_secret())?;
-        let password = keep(&files.path("zookeeper.password"), &random_secret())?;
+        let secret = read_or_create(&files.path("secret"), &random_secret())?;
+        let password = read_or_create(&files.path("zookeeper.password"), &random_secret())?;
         let jaas = |section: &str, user: &str| {
             format!("{section} {{\n  {DIGEST_MODULE} required {user}=\"{password}\";\n}};\n")
         };
         let (account, login) = ("user_janus", "username=\"janus\" password");
         let sections =
             [jaas("Server", account), jaas("QuorumServer", account), jaas("QuorumLearner", login)];
-        keep(&files.path(ZOOKEEPER_JAAS), &sections.concat())?;
+        read_or_create(&files.path(ZOOKEEPER_JAAS), &sections.concat())?;
         for host in wanted.hosts {
             let own = files.host_directory(host);
             let loopback: &[&str] = if host == LOCALHOST { &["127.0.0.1", "::1"] } else { &[] };
             issue(own.join("server.pem"), host, &[&[host.as_str()], loopback].concat())?;
-            keep(&own.join("ca.pem"), &authority.certificate)?;
-            keep(&own.join("secret"), &secret)?;
-            keep(&own.join("jaas.conf"), &jaas("Client", login))?;
+            read_or_create(&own.join("ca.pem"), &authority.certificate)?;
+            read_or_create(&own.join("secret"), &secret)?;
+            read_or_create(&own.join("jaas.conf"), &jaas("Client", login))?;
             let installed = wanted.install_directory.unwrap_or(&own);
             let mut settings = server_settings(installed);
             settings.push(("janus.cluster.secret.file", escape(&installed.join("secret"))));
-            keep(&own.join("security.properties"), &render(&settings))?;
+            read_or_create(&own.join("security.properties"), &render(&settings))?;
         }
         Ok(files)
     }
@@ -123,7 +123,7 @@ impl SecurityFiles {
     pub fn create_local(directory: &Path) -> Result<Self> {
         let hosts = &[LOCALHOST.to_owned()];
         let wanted =
-            Certificates { hosts, install_directory: None, days: LOCAL_DAYS, renew: false };
+            CertificateOptions { hosts, install_directory: None, days: LOCAL_DAYS, renew: false };
         Self::create(directory, &wanted)
     }
 
@@ -153,7 +153,7 @@ impl SecurityFiles {
     }
 
     pub(crate) fn admin_password(&self) -> Result<String> {
-        keep(&self.path("admin.password"), &random_secret())
+        read_or_create(&self.path("admin.password"), &random_secret())
     }
 
     /// Stores the admin user's SCRAM credentials in a controller's metadata directory, so that the
@@ -167,18 +167,18 @@ impl SecurityFiles {
         Ok(config::initial_users::write(directory, &[("admin".into(), MECHANISM, admin)])?)
     }
 
-    fn authority(&self) -> Result<Authority> {
+    fn load_or_create_ca(&self) -> Result<CertificateAuthority> {
         let (certificate, key) = (self.path("ca.pem"), self.path("ca-key.pem"));
         // Create a CA only if none of these files exists, because a new CA would not match
         // certificates that were already issued.
         if [&certificate, &key, &self.path("admin.pem")].iter().all(|path| !path.exists()) {
             let name = format!("Janus CA {}", Uuid::new_v4().simple());
-            let authority = Authority::generate(&name).context("cannot create a CA")?;
+            let authority = CertificateAuthority::generate(&name).context("cannot create a CA")?;
             write_private(&key, &authority.key)?;
             write_private(&certificate, &authority.certificate)?;
         }
         let read = |path| read(path).context("the CA is incomplete; restore the missing file");
-        Ok(Authority { certificate: read(&certificate)?, key: read(&key)? })
+        Ok(CertificateAuthority { certificate: read(&certificate)?, key: read(&key)? })
     }
 
     fn write_client_files(&self) -> Result<()> {
@@ -186,14 +186,17 @@ impl SecurityFiles {
         let common =
             [("security.protocol", "SASL_SSL".into()), ("sasl.mechanism", MECHANISM.name().into())];
         let login = [("sasl.jaas.config", scram_login("admin", &password))];
-        let java = [&common[..], &login, &stores(&self.0, "admin.pem")].concat();
-        keep(&self.path(CLIENT_PROPERTIES), &render(&java))?;
+        let java = [&common[..], &login, &ssl_store_settings(&self.0, "admin.pem")].concat();
+        read_or_create(&self.path(CLIENT_PROPERTIES), &render(&java))?;
         let librdkafka = [
             ("sasl.username", "admin".into()),
             ("sasl.password", password),
             ("ssl.ca.location", self.path("ca.pem").display().to_string()),
         ];
-        keep(&self.path(LIBRDKAFKA_PROPERTIES), &render(&[&common[..], &librdkafka].concat()))?;
+        read_or_create(
+            &self.path(LIBRDKAFKA_PROPERTIES),
+            &render(&[&common[..], &librdkafka].concat()),
+        )?;
         Ok(())
     }
 }
@@ -224,12 +227,12 @@ pub(crate) fn server_settings(directory: &Path) -> Vec<(&'static str, String)> {
         ("zookeeper.set.acl", "true"),
     ];
     let mut settings = Vec::from(fixed.map(|(key, value)| (key, value.to_owned())));
-    settings.extend(stores(directory, "server.pem"));
+    settings.extend(ssl_store_settings(directory, "server.pem"));
     settings.push(("janus.jaas.file", escape(&directory.join("jaas.conf"))));
     settings
 }
 
-fn stores(directory: &Path, key_store: &str) -> [(&'static str, String); 4] {
+fn ssl_store_settings(directory: &Path, key_store: &str) -> [(&'static str, String); 4] {
     [
         ("ssl.truststore.type", "PEM".into()),
         ("ssl.truststore.location", escape(&directory.join("ca.pem"))),
@@ -267,7 +270,7 @@ pub(crate) fn random_secret() -> String {
 }
 
 /// Returns the trimmed content of a private file, which is created from `initial` if it is missing.
-pub(crate) fn keep(path: &Path, initial: &str) -> Result<String> {
+pub(crate) fn read_or_create(path: &Path, initial: &str) -> Result<String> {
     if !path.exists() {
         write_private(path, initial)?;
     }
@@ -296,7 +299,7 @@ mod tests {
         let hosts = &[host.to_owned()];
         SecurityFiles::create(
             directory,
-            &Certificates { hosts, install_directory: None, days: 1, renew },
+            &CertificateOptions { hosts, install_directory: None, days: 1, renew },
         )
     }
 

@@ -8,15 +8,15 @@ use config::address::ConnectString;
 use config::directory::ClusterId;
 use metadata::features::Levels;
 
-use super::brokers::first_port;
+use super::brokers::base_port;
 use super::environment::{Environment, without_unit};
-use super::ports::{self, Claims, Sizes};
+use super::ports::{self, PortReservations, ServerCounts};
 use super::process::Process;
 use super::properties::{self, SECRET_FILE, applies};
-use super::ready::Ended;
+use super::ready::ServerExited;
 use super::secure::{self, SecurityFiles, write_private};
 use super::state::{ClusterState, Mode, Role, ServerId, lock};
-use super::{BROKER_BINARY, CONTROLLER_BINARY, LocalCluster, remove_folder, tail, zookeeper};
+use super::{BROKER_BINARY, CONTROLLER_BINARY, LocalCluster, remove_directory, tail, zookeeper};
 use crate::Usage;
 use crate::format::{format_server, random_cluster_id};
 
@@ -48,7 +48,7 @@ pub struct UpOptions {
 
 /// The result of starting a cluster with [`LocalCluster::up`].
 #[derive(Debug)]
-pub struct Started {
+pub struct StartResult {
     /// The servers that this call started, excluding those that were already running.
     pub servers: Vec<ServerId>,
     /// Whether the cluster was newly created.
@@ -57,26 +57,26 @@ pub struct Started {
     /// later.
     pub notes: Vec<String>,
     /// Reserves the ports until the servers have bound them.
-    claims: Claims,
+    claims: PortReservations,
 }
 
 impl LocalCluster {
     /// Creates the cluster if needed and starts its stopped servers. They are ready once
     /// [`LocalCluster::wait_until_started`] has returned.
-    pub async fn launch(&self, options: &UpOptions) -> Result<Started> {
+    pub async fn launch(&self, options: &UpOptions) -> Result<StartResult> {
         fs::create_dir_all(&self.data)
             .with_context(|| format!("create directory {}", self.data.display()))?;
         let _lock = lock(&self.data).await?;
         let (mut state, mut started) = match self.state_if_any()? {
-            Some(state) => self.adopt(state, options)?,
-            None => self.make(options)?,
+            Some(state) => self.reuse_existing(state, options)?,
+            None => self.create(options)?,
         };
         started.notes.extend(Environment::of(&state).notes);
         self.start_proxies(&state).await?;
         // Start in dependency order (ZooKeeper, controllers, brokers), without waiting for
         // readiness in between.
         state.servers.sort_by_key(|server| server.id);
-        let needed: Vec<ServerId> = state.needed().map(|server| server.id).collect();
+        let needed: Vec<ServerId> = state.needed_servers().map(|server| server.id).collect();
         started.servers = self.spawn_missing(&mut state, &needed)?;
         Ok(started)
     }
@@ -102,7 +102,7 @@ impl LocalCluster {
     }
 
     /// Calls [`LocalCluster::launch`], then waits until every server is ready.
-    pub async fn up(&self, options: &UpOptions) -> Result<Started> {
+    pub async fn up(&self, options: &UpOptions) -> Result<StartResult> {
         let mut started = self.launch(options).await?;
         self.wait_until_started(&mut started).await?;
         Ok(started)
@@ -112,9 +112,9 @@ impl LocalCluster {
     ///
     /// Also restarts any server that [`LocalCluster::launch`] skipped as already running and that
     /// has exited since, for example because it was being killed.
-    pub async fn wait_until_started(&self, started: &mut Started) -> Result<()> {
+    pub async fn wait_until_started(&self, started: &mut StartResult) -> Result<()> {
         while let Err(error) = self.wait_until_ready().await {
-            match error.downcast_ref::<Ended>() {
+            match error.downcast_ref::<ServerExited>() {
                 Some(ended) if !started.servers.contains(&ended.id) => {
                     let id = ended.id;
                     self.start(id).await?;
@@ -123,7 +123,7 @@ impl LocalCluster {
                 _ => return Err(error),
             }
         }
-        started.claims = Claims::default();
+        started.claims = PortReservations::default();
         Ok(())
     }
 
@@ -141,7 +141,7 @@ impl LocalCluster {
         Ok(true)
     }
 
-    fn make(&self, options: &UpOptions) -> Result<(ClusterState, Started)> {
+    fn create(&self, options: &UpOptions) -> Result<(ClusterState, StartResult)> {
         let mode = options.mode.unwrap_or(Mode::Raft);
         if mode == Mode::Raft && (options.zookeeper.is_some() || options.zookeepers.is_some()) {
             let reason = "--zookeeper and --zookeepers need --mode zookeeper; a cluster in raft \
@@ -149,7 +149,7 @@ impl LocalCluster {
             return Err(Usage::new(reason).into());
         }
         let own_ensemble = mode == Mode::ZooKeeper && options.zookeeper.is_none();
-        let sizes = Sizes {
+        let sizes = ServerCounts {
             brokers: options.brokers.unwrap_or(3),
             controllers: options.controllers.unwrap_or(3),
             zookeepers: if own_ensemble { options.zookeepers.unwrap_or(3) } else { 0 },
@@ -161,7 +161,7 @@ impl LocalCluster {
         let mut notes = Vec::new();
         let cluster_id = random_cluster_id().to_string();
         let mut state = ClusterState::new(cluster_id, mode, servers);
-        if let Some(port) = first_port(&state).filter(|port| wanted != 0 && *port != wanted) {
+        if let Some(port) = base_port(&state).filter(|port| wanted != 0 && *port != wanted) {
             notes.push(format!(
                 "ports starting at {wanted} are in use; this cluster uses {port} and up"
             ));
@@ -176,20 +176,20 @@ impl LocalCluster {
             state.chroot = "/janus".into();
         }
         self.write_files(&state, options)?;
-        Ok((state, Started { servers: Vec::new(), made: true, notes, claims }))
+        Ok((state, StartResult { servers: Vec::new(), made: true, notes, claims }))
     }
 
     /// Writes the files of a new cluster's servers. The cluster exists only once `cluster.json` is
     /// written afterwards.
     fn write_files(&self, state: &ClusterState, options: &UpOptions) -> Result<()> {
         let cluster_id = ClusterId::parse(&state.cluster_id).expect("it was made a moment ago");
-        secure::keep(&self.data.join(SECRET_FILE), &secure::random_secret())?;
+        secure::read_or_create(&self.data.join(SECRET_FILE), &secure::random_secret())?;
         if let Some(files) = &state.security {
             files.copy(secure::CLIENT_PROPERTIES, &self.data)?;
             files.copy(secure::LIBRDKAFKA_PROPERTIES, &self.data)?;
         }
         for server in &state.servers {
-            let mut settings = properties::of_server(server, state, &self.data);
+            let mut settings = properties::server_properties(server, state, &self.data);
             if let Some(rack) = self.racks.get(&server.id) {
                 properties::set(&mut settings, "broker.rack", rack);
             }
@@ -198,15 +198,15 @@ impl LocalCluster {
                     properties::set(&mut settings, key, value);
                 }
             }
-            let folder = server.id.folder(&self.data);
+            let folder = server.id.directory(&self.data);
             // Delete any files left by an earlier, failed attempt to create the cluster.
-            remove_folder(&folder)?;
+            remove_directory(&folder)?;
             fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
             if server.id.role == Role::ZooKeeper {
                 zookeeper::write_files(server, state, &self.data)?;
                 continue;
             }
-            let path = server.id.properties(&self.data);
+            let path = server.id.properties_path(&self.data);
             write_private(&path, &properties::render(server, &settings))?;
             properties::check_overrides(server, state, &self.data, &options.set)?;
             let settings = Environment::of(state).load(&path)?;
@@ -224,11 +224,11 @@ impl LocalCluster {
 
     /// Checks that an existing cluster matches the options, and reclaims the ports of its stopped
     /// servers.
-    fn adopt(
+    fn reuse_existing(
         &self,
         mut state: ClusterState,
         options: &UpOptions,
-    ) -> Result<(ClusterState, Started)> {
+    ) -> Result<(ClusterState, StartResult)> {
         let data = self.data.display();
         if let Some(mode) = options.mode.filter(|mode| *mode != state.mode) {
             return Err(Usage::new(format!(
@@ -265,7 +265,7 @@ impl LocalCluster {
                 .into());
             }
         }
-        let (wanted, has) = (options.port.filter(|port| *port != 0), first_port(&state));
+        let (wanted, has) = (options.port.filter(|port| *port != 0), base_port(&state));
         if let Some((wanted, has)) = wanted.zip(has).filter(|(wanted, has)| wanted != has) {
             return Err(Usage::new(format!(
                 "the cluster in {data} uses ports starting at {has}, not {wanted}; omit \
@@ -285,7 +285,7 @@ impl LocalCluster {
         for server in &state.servers {
             for (key, value) in &options.set {
                 if applies(key, server.id.role) {
-                    let path = server.id.properties(&self.data);
+                    let path = server.id.properties_path(&self.data);
                     let mut file = config::PropertiesFile::parse(&text::read(&path)?)?;
                     // Also replace the setting's variants in other units (such as `.ms` and
                     // `.hours`), which could take precedence.
@@ -306,10 +306,10 @@ impl LocalCluster {
             }
         }
         state.set_keys.extend(options.set.iter().map(|(key, _)| key.clone()));
-        let mut claims = Claims::default();
+        let mut claims = PortReservations::default();
         for server in state.servers.iter().filter(|server| !server.is_alive()) {
             for port in server.ports() {
-                if !claims.add(port) {
+                if !claims.reserve(port) {
                     bail!(
                         "port {port} of {} is in use by another program; stop that program (`ss -ltnp \
                          'sport = :{port}'` shows it) and try again",
@@ -318,12 +318,12 @@ impl LocalCluster {
                 }
             }
         }
-        Ok((state, Started { servers: Vec::new(), made: false, notes, claims }))
+        Ok((state, StartResult { servers: Vec::new(), made: false, notes, claims }))
     }
 
     pub(super) fn spawn(&self, id: ServerId, environment: &Environment) -> Result<Process> {
         let ours = |binary| {
-            let arguments = vec![id.properties(&self.data).display().to_string()];
+            let arguments = vec![id.properties_path(&self.data).display().to_string()];
             let advice = "build it with `make build`, or set JANUS_BIN_DIR to its directory";
             (self.binaries.join(binary), arguments, advice)
         };
@@ -336,16 +336,22 @@ impl LocalCluster {
             }
         };
         let variables = crate::preload::variables(
-            &id.folder(&self.data),
+            &id.directory(&self.data),
             self.preload.as_deref(),
             self.disk_faults.as_deref(),
         );
-        Process::spawn(&program, arguments, variables, &environment.removed, &id.log(&self.data))
-            .with_context(|| format!("start {}; {advice}", program.display()))
+        Process::spawn(
+            &program,
+            arguments,
+            variables,
+            &environment.removed,
+            &id.log_path(&self.data),
+        )
+        .with_context(|| format!("start {}; {advice}", program.display()))
     }
 
     /// The path and the last lines of a server's log file.
     pub fn log_tail(&self, id: ServerId) -> String {
-        tail::of_log(&id.log(&self.data))
+        tail::log_excerpt(&id.log_path(&self.data))
     }
 }

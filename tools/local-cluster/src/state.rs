@@ -150,7 +150,7 @@ impl ClusterState {
                 state.format
             );
         }
-        state.follow_controllers(data);
+        state.update_mode_from_controllers(data);
         Ok(Some(state))
     }
 
@@ -164,12 +164,15 @@ impl ClusterState {
 
     /// Looks up a server. The error for an unknown ID lists the existing servers.
     pub fn server(&self, id: ServerId) -> Result<&Server> {
-        self.servers.iter().find(|server| server.id == id).with_context(|| self.unknown(id))
+        self.servers
+            .iter()
+            .find(|server| server.id == id)
+            .with_context(|| self.unknown_server_message(id))
     }
 
     /// Like [`Self::server`], but mutable.
     pub fn server_mut(&mut self, id: ServerId) -> Result<&mut Server> {
-        let unknown = self.unknown(id);
+        let unknown = self.unknown_server_message(id);
         self.servers.iter_mut().find(|server| server.id == id).context(unknown)
     }
 
@@ -196,7 +199,7 @@ impl ClusterState {
         endpoints(self.of_role(Role::ZooKeeper)) + &self.chroot
     }
 
-    fn unknown(&self, id: ServerId) -> String {
+    fn unknown_server_message(&self, id: ServerId) -> String {
         let names: Vec<String> = self.servers.iter().map(|server| server.id.to_string()).collect();
         format!("no {id} in this cluster; available servers: {}", names.join(", "))
     }
@@ -254,13 +257,12 @@ impl ServerId {
     }
 
     /// The server's directory inside the cluster's directory.
-    pub fn folder(self, data: &Path) -> PathBuf {
+    pub fn directory(self, data: &Path) -> PathBuf {
         data.join(format!("{}-{}", self.role, self.id))
     }
 
-    /// The path of the server's configuration file.
-    pub fn properties(self, data: &Path) -> PathBuf {
-        self.folder(data).join(match self.role {
+    pub fn properties_path(self, data: &Path) -> PathBuf {
+        self.directory(data).join(match self.role {
             Role::ZooKeeper => "zoo.cfg",
             Role::Controller | Role::Broker => "server.properties",
         })
@@ -268,14 +270,14 @@ impl ServerId {
 
     /// Reads `key` from the `meta.properties` in the server's data directory.
     pub(super) fn meta_property(self, data: &Path, key: &str) -> Option<String> {
-        let text = fs::read_to_string(self.folder(data).join("data/meta.properties")).ok()?;
+        let text = fs::read_to_string(self.directory(data).join("data/meta.properties")).ok()?;
         let value = text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
         value.map(|it| it.trim().to_owned())
     }
 
     /// The file that receives the server's stdout and stderr.
-    pub fn log(self, data: &Path) -> PathBuf {
-        self.folder(data).join("server.log")
+    pub fn log_path(self, data: &Path) -> PathBuf {
+        self.directory(data).join("server.log")
     }
 }
 
@@ -325,7 +327,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_again() {
+    fn the_state_round_trips() {
         let folder = tempfile::tempdir().unwrap();
         assert!(ClusterState::read(folder.path()).unwrap().is_none());
         let process = Process { pid: 4711, started: "boot/1".into() };
@@ -355,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_format_and_a_broken_file_are_refused_with_the_path() {
+    fn a_newer_format_and_a_corrupt_file_are_rejected_with_the_path() {
         let folder = tempfile::tempdir().unwrap();
         for text in
             ["{\"format\": 9, \"cluster_id\": \"\", \"mode\": \"raft\", \"servers\": []}", "{"]

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use serde::Serialize;
 
 use super::features::Features;
-use super::health::{Contact, Health, Reason, Unchecked};
+use super::health::{Finding, Health, Reachability, SkippedCheck};
 
 /// The state of a cluster. The field names must not change, because scripts read them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
@@ -15,12 +15,12 @@ pub struct Status {
     /// The cluster's problems, the most severe first.
     pub problems: Vec<String>,
     /// The same findings as `problems`, with severity, subject and advice as separate fields.
-    pub reasons: Vec<Reason>,
+    pub reasons: Vec<Finding>,
     /// The checks that were skipped, and so are not reflected in `health`.
-    pub unchecked: Vec<Unchecked>,
+    pub unchecked: Vec<SkippedCheck>,
     /// The servers that were left out of the check for inconsistent settings. That check does not
     /// affect `health`.
-    pub uncompared: Vec<Unchecked>,
+    pub uncompared: Vec<SkippedCheck>,
     /// Why servers refuse to use the metadata store (ZooKeeper or the raft log), and the remedy.
     /// Also listed in `problems`.
     pub store_problem: Option<String>,
@@ -93,7 +93,7 @@ pub struct BrokerStatus {
     /// The broker's `node.id`.
     pub id: i32,
     pub state: BrokerState,
-    pub contact: Contact,
+    pub contact: Reachability,
     /// The broker's advertised host. Empty if the broker appears only in replica assignments.
     pub host: String,
     /// The port for clients.
@@ -118,7 +118,7 @@ pub struct BrokerStatus {
     pub disk_bytes: Option<u64>,
     /// A log directory that the broker cannot use, if any.
     pub failed_directory: Option<PathBuf>,
-    /// The number of stray logs (kept on disk, but not served), if reported.
+    /// The number of stray logs, if reported.
     pub strays: Option<usize>,
     /// Partitions that the broker stopped replicating because their leader lacks committed records.
     pub halted_replicas: Vec<String>,
@@ -153,7 +153,7 @@ pub struct ControllerStatus {
     pub id: i32,
     /// The controller's role in the quorum.
     pub role: ControllerRole,
-    pub contact: Contact,
+    pub contact: Reachability,
     /// Whether the controller is a quorum member or, in ZooKeeper mode, has a ZooKeeper session.
     pub member: bool,
     /// Whether the controller is a voter, and so can be elected. `None` if no server described the
@@ -211,7 +211,7 @@ pub struct ZooKeeperServerStatus {
     /// The ZooKeeper server's role: `leader`, `follower`, `down` (not serving) or `unknown` (could
     /// not be checked).
     pub role: String,
-    pub contact: Contact,
+    pub contact: Reachability,
     /// The ZooKeeper server's client address, as `HOST:PORT`.
     pub endpoint: String,
     /// The process ID. `None` unless the server is local and running.

@@ -10,8 +10,8 @@ use super::process::{Process, Signal};
 use super::properties::SECRET_FILE;
 use super::secure;
 use super::state::{ClusterState, Role, ServerId, lock};
-use super::target::{Target, Which};
-use super::{LocalCluster, remove_folder, zookeeper};
+use super::target::{ServerSelector, Target};
+use super::{LocalCluster, remove_directory, zookeeper};
 
 /// How long a graceful shutdown may take before the server is killed.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -22,7 +22,7 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The result of stopping a cluster with [`LocalCluster::down`].
 #[derive(Debug, Default)]
-pub struct Stopped {
+pub struct StopResult {
     /// The servers that were stopped.
     pub servers: Vec<ServerId>,
     /// The servers that did not shut down in time and were killed.
@@ -32,36 +32,36 @@ pub struct Stopped {
 impl LocalCluster {
     /// Sends SIGKILL and waits for the process to exit.
     pub async fn kill(&self, id: ServerId) -> Result<()> {
-        let process = self.running(id)?;
+        let process = self.running_process(id)?;
         kill(id, &process).await
     }
 
     /// Sends SIGTERM, which starts a broker's controlled shutdown. Returns false if the server
     /// timed out and was killed.
     pub async fn stop(&self, id: ServerId) -> Result<bool> {
-        let process = self.running(id)?;
+        let process = self.running_process(id)?;
         terminate(id, &process, shutdown_timeout(&self.state()?)).await
     }
 
     /// Suspends the process with SIGSTOP.
     pub async fn pause(&self, id: ServerId) -> Result<()> {
-        self.running(id)?.pause().await.with_context(|| format!("cannot pause {id}"))
+        self.running_process(id)?.pause().await.with_context(|| format!("cannot pause {id}"))
     }
 
     /// Resumes the process with SIGCONT.
     pub async fn resume(&self, id: ServerId) -> Result<()> {
-        self.running(id)?.resume().await.with_context(|| format!("cannot resume {id}"))
+        self.running_process(id)?.resume().await.with_context(|| format!("cannot resume {id}"))
     }
 
     /// Stops all servers gracefully. Brokers go first, because controlled shutdown needs the
     /// controllers.
-    pub async fn down(&self) -> Result<Stopped> {
+    pub async fn down(&self) -> Result<StopResult> {
         self.down_except(&[]).await
     }
 
     /// Like [`Self::down`], but leaves the servers in `keep` running.
-    pub async fn down_except(&self, keep: &[ServerId]) -> Result<Stopped> {
-        let mut stopped = Stopped::default();
+    pub async fn down_except(&self, keep: &[ServerId]) -> Result<StopResult> {
+        let mut stopped = StopResult::default();
         if self.state_if_any()?.is_none() {
             return Ok(stopped);
         }
@@ -98,11 +98,11 @@ impl LocalCluster {
             bail!("{} is still running; stop the cluster with `janus down` first", server.id);
         }
         for server in &state.servers {
-            remove_folder(&server.id.folder(&self.data))?;
+            remove_directory(&server.id.directory(&self.data))?;
         }
         let mut files = Vec::new();
         if state.security.is_some() {
-            remove_folder(&self.data.join(secure::DIRECTORY))?;
+            remove_directory(&self.data.join(secure::DIRECTORY))?;
             files.extend([secure::CLIENT_PROPERTIES, secure::LIBRDKAFKA_PROPERTIES]);
         }
         // Delete `cluster.json` after the servers' files, so that an interrupted deletion can be
@@ -128,18 +128,21 @@ impl LocalCluster {
         let id = match target {
             Target::All => {
                 // Skip stopped ZooKeeper servers that are no longer needed after a mode switch.
-                let needed: Vec<ServerId> = state.needed().map(|server| server.id).collect();
+                let needed: Vec<ServerId> =
+                    state.needed_servers().map(|server| server.id).collect();
                 let all = state.servers.iter();
                 let all = all.filter(|it| it.is_alive() || needed.contains(&it.id));
                 return Ok(all.map(|server| server.id).collect());
             }
             Target::Broker { id } => ServerId::broker(*id),
-            Target::Controller { which: Which::Id(id) } => ServerId::controller(*id),
-            Target::ZooKeeper { which: Which::Id(id) } => ServerId::zookeeper(*id),
-            Target::Controller { which: Which::Leading } => {
+            Target::Controller { which: ServerSelector::Id(id) } => ServerId::controller(*id),
+            Target::ZooKeeper { which: ServerSelector::Id(id) } => ServerId::zookeeper(*id),
+            Target::Controller { which: ServerSelector::Leading } => {
                 ServerId::controller(self.active_controller().await?)
             }
-            Target::ZooKeeper { which: Which::Leading } => zookeeper::leader(&state).await?,
+            Target::ZooKeeper { which: ServerSelector::Leading } => {
+                zookeeper::leader(&state).await?
+            }
             Target::Leader { topic, partition } => {
                 let leader =
                     leader_of(&self.bootstrap_at(state.bootstrap()), topic, *partition).await?;
@@ -149,7 +152,7 @@ impl LocalCluster {
         Ok(vec![state.server(id)?.id])
     }
 
-    fn running(&self, id: ServerId) -> Result<Process> {
+    fn running_process(&self, id: ServerId) -> Result<Process> {
         let state = self.state()?;
         match state.server(id)? {
             server if server.is_alive() => Ok(server.process.clone().expect("it is alive")),
@@ -186,7 +189,7 @@ fn shutdown_timeout(state: &ClusterState) -> Duration {
 /// Sends SIGKILL and waits for the process to exit.
 pub(super) async fn kill(id: ServerId, process: &Process) -> Result<()> {
     process.signal(Signal::KILL).with_context(|| format!("cannot kill {id}"))?;
-    match process.ended_within(KILL_TIMEOUT).await {
+    match process.exits_within(KILL_TIMEOUT).await {
         true => Ok(()),
         false => bail!("{id} (pid {}) did not exit after SIGKILL", process.pid),
     }
@@ -197,7 +200,7 @@ pub(super) async fn terminate(id: ServerId, process: &Process, limit: Duration) 
     process.signal(Signal::TERM).with_context(|| format!("cannot stop {id}"))?;
     // Also send SIGCONT, because a paused process handles SIGTERM only after it resumes.
     process.signal(Signal::CONT).with_context(|| format!("cannot stop {id}"))?;
-    if process.ended_within(limit).await {
+    if process.exits_within(limit).await {
         return Ok(true);
     }
     kill(id, process).await.map(|()| false)

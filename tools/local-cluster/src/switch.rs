@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use metadata::Store;
-use metadata::switch::{FIRST_GENERATION, Hint};
+use metadata::switch::{FIRST_GENERATION, StoreHint};
 use serde::Serialize;
 use serde_json::Value;
 use tokio::process::Command;
@@ -30,7 +30,7 @@ impl LocalCluster {
         let mut _claims = None;
         if state.of_role(Role::ZooKeeper).next().is_none() {
             let base = state.of_role(Role::Broker).map(|it| it.port).min().unwrap_or(0);
-            let sizes = ports::Sizes { brokers: 0, controllers: 0, zookeepers: SERVERS };
+            let sizes = ports::ServerCounts { brokers: 0, controllers: 0, zookeepers: SERVERS };
             let (made, claims) = ports::choose(base, sizes).context("no free ports")?;
             _claims = Some(claims);
             state.servers.extend(made.iter().cloned());
@@ -47,26 +47,27 @@ impl LocalCluster {
 
     /// Runs `janus mode switch` as a separate process, so that it can be killed like a server.
     /// `limit` is its timeout.
-    pub async fn switch_mode(&self, to: Mode, limit: Duration) -> Result<SwitchEnded> {
+    pub async fn switch_mode(&self, to: Mode, limit: Duration) -> Result<SwitchOutcome> {
         let command = find_binaries()?.join("janus");
         let mut switch = Command::new(&command);
         switch.arg("--data").arg(&self.data).args(["mode", "switch", "-o", "json", "--to"]);
         switch.args([&to.to_string(), "--timeout", &limit.as_secs().to_string()]);
         let ended = switch.stdin(Stdio::null()).kill_on_drop(true).output().await;
         let ended = ended.with_context(|| format!("cannot run {}", command.display()))?;
-        Ok(SwitchEnded {
+        Ok(SwitchOutcome {
             report: serde_json::from_slice(&ended.stdout).ok(),
-            said: String::from_utf8_lossy(&ended.stderr).trim().to_owned(),
+            stderr: String::from_utf8_lossy(&ended.stderr).trim().to_owned(),
         })
     }
 
     /// Explains why a mode switch is unfinished: it is still running, or a controller has not
     /// recorded the new metadata store. `None` if all controllers agree on the store.
-    pub fn unsettled(&self) -> Result<Option<String>> {
+    pub fn unfinished_switch_reason(&self) -> Result<Option<String>> {
         let state = self.state()?;
-        let hints: Vec<(ServerId, Option<Hint>)> = state.hints(&self.data).collect();
-        let generation =
-            |hint: &Option<Hint>| hint.as_ref().map_or(FIRST_GENERATION, |hint| hint.generation);
+        let hints: Vec<(ServerId, Option<StoreHint>)> = state.store_hints(&self.data).collect();
+        let generation = |hint: &Option<StoreHint>| {
+            hint.as_ref().map_or(FIRST_GENERATION, |hint| hint.generation)
+        };
         let newest = hints.iter().map(|(_, hint)| generation(hint)).max();
         Ok(hints.iter().find_map(|(server, hint)| {
             if Some(generation(hint)) != newest {
@@ -88,9 +89,9 @@ impl LocalCluster {
         };
         let mut outdated = Vec::new();
         for server in state.of_role(Role::Controller) {
-            let path = server.id.properties(&self.data);
+            let path = server.id.properties_path(&self.data);
             let text = text::read(&path)?;
-            let right = properties::mode_of_controller(&state);
+            let right = properties::mode_setting(&state);
             let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
             let before = outdated.len();
             for (number, line) in lines.iter_mut().enumerate() {
@@ -112,11 +113,11 @@ impl LocalCluster {
 
 /// How a run of `janus mode switch` ended.
 #[derive(Debug)]
-pub struct SwitchEnded {
+pub struct SwitchOutcome {
     /// The JSON output of `janus mode switch`, or `None` if the switch failed.
     pub report: Option<Value>,
     /// The stderr output of `janus mode switch`.
-    pub said: String,
+    pub stderr: String,
 }
 
 /// A line of a properties file that a mode switch has made obsolete.
@@ -132,8 +133,8 @@ pub struct OutdatedLine {
 impl ClusterState {
     /// Updates the metadata mode from the controllers' `coordination.json` files, because any
     /// `janus` process may have switched it since the cluster was created.
-    pub(super) fn follow_controllers(&mut self, data: &Path) {
-        let hints = self.hints(data).filter_map(|(_, hint)| hint);
+    pub(super) fn update_mode_from_controllers(&mut self, data: &Path) {
+        let hints = self.store_hints(data).filter_map(|(_, hint)| hint);
         let Some(newest) = hints.max_by_key(|hint| hint.generation) else { return };
         match newest.home {
             Store::Raft { .. } => self.mode = Mode::Raft,
@@ -149,16 +150,16 @@ impl ClusterState {
 
     /// Reads each controller's `coordination.json`, which names the metadata store in use. `None`
     /// for a controller that has never recorded a mode switch.
-    fn hints(&self, data: &Path) -> impl Iterator<Item = (ServerId, Option<Hint>)> {
+    fn store_hints(&self, data: &Path) -> impl Iterator<Item = (ServerId, Option<StoreHint>)> {
         self.of_role(Role::Controller).map(|server| {
-            let path = server.id.folder(data).join("data").join("coordination.json");
+            let path = server.id.directory(data).join("data").join("coordination.json");
             let text = fs::read_to_string(path).ok();
             (server.id, text.and_then(|text| serde_json::from_str(&text).ok()))
         })
     }
 
     /// The servers that the current mode needs. The ensemble is not needed after a switch to raft.
-    pub(super) fn needed(&self) -> impl Iterator<Item = &Server> {
+    pub(super) fn needed_servers(&self) -> impl Iterator<Item = &Server> {
         let ensemble = self.mode == Mode::ZooKeeper || self.prepares_ensemble;
         self.servers.iter().filter(move |server| ensemble || server.id.role != Role::ZooKeeper)
     }

@@ -15,14 +15,14 @@ pub enum Target {
     Controller {
         /// Node ID (101, 102, ...) or `active`
         #[arg(value_name = "N|active", value_parser = parse_controller)]
-        which: Which,
+        which: ServerSelector,
     },
     /// A ZooKeeper server, by ID, or the ensemble leader
     #[command(name = "zookeeper")]
     ZooKeeper {
         /// Server ID (1, 2, ...) or `leader`
         #[arg(value_name = "N|leader", value_parser = parse_zookeeper)]
-        which: Which,
+        which: ServerSelector,
     },
     /// The leader of a partition
     Leader {
@@ -37,26 +37,26 @@ pub enum Target {
 
 /// Selects one server among those of a role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Which {
+pub enum ServerSelector {
     /// The server with this ID.
     Id(i32),
     /// The active controller, or the ZooKeeper leader.
     Leading,
 }
 
-fn parse_controller(word: &str) -> Result<Which, String> {
+fn parse_controller(word: &str) -> Result<ServerSelector, String> {
     parse(word, "active")
 }
 
-fn parse_zookeeper(word: &str) -> Result<Which, String> {
+fn parse_zookeeper(word: &str) -> Result<ServerSelector, String> {
     parse(word, "leader")
 }
 
-fn parse(word: &str, leading: &str) -> Result<Which, String> {
+fn parse(word: &str, leading: &str) -> Result<ServerSelector, String> {
     if word == leading {
-        return Ok(Which::Leading);
+        return Ok(ServerSelector::Leading);
     }
-    word.parse().map(Which::Id).map_err(|_| format!("expected a node ID or '{leading}'"))
+    word.parse().map(ServerSelector::Id).map_err(|_| format!("expected a node ID or '{leading}'"))
 }
 
 #[cfg(test)]
@@ -78,11 +78,20 @@ mod tests {
     }
 
     #[test]
-    fn every_form_of_the_contract_is_understood() {
+    fn every_target_form_is_parsed() {
         assert_eq!(target("broker 2"), Ok(Target::Broker { id: 2 }));
-        assert_eq!(target("controller 101"), Ok(Target::Controller { which: Which::Id(101) }));
-        assert_eq!(target("controller active"), Ok(Target::Controller { which: Which::Leading }));
-        assert_eq!(target("zookeeper leader"), Ok(Target::ZooKeeper { which: Which::Leading }));
+        assert_eq!(
+            target("controller 101"),
+            Ok(Target::Controller { which: ServerSelector::Id(101) })
+        );
+        assert_eq!(
+            target("controller active"),
+            Ok(Target::Controller { which: ServerSelector::Leading })
+        );
+        assert_eq!(
+            target("zookeeper leader"),
+            Ok(Target::ZooKeeper { which: ServerSelector::Leading })
+        );
         let leader = Target::Leader { topic: "orders".into(), partition: 3 };
         assert_eq!(target("leader orders 3"), Ok(leader));
     }

@@ -7,7 +7,7 @@ use tonic::{Status, Streaming};
 
 /// The metadata received so far, and its position in the metadata log.
 #[derive(Clone, Debug, Default)]
-pub struct Known {
+pub struct ReceivedMetadata {
     /// The epoch of the controller that sent this metadata.
     pub epoch: Option<grpc::Epoch>,
     pub offset: u64,
@@ -15,17 +15,17 @@ pub struct Known {
 }
 
 /// A metadata stream, which ends when the controller is no longer active.
-pub struct Updates {
+pub struct MetadataStream {
     batches: Streaming<MetadataBatch>,
-    known: Known,
+    known: ReceivedMetadata,
 }
 
-impl Updates {
+impl MetadataStream {
     /// Opens a stream of metadata updates, starting after the epoch and offset in `known`.
     pub async fn open(
         client: &mut ControllerClient,
         cluster_id: &str,
-        known: Known,
+        known: ReceivedMetadata,
     ) -> Result<Self, Status> {
         let request = WatchRequest {
             cluster_id: cluster_id.to_owned(),
@@ -59,15 +59,15 @@ impl Updates {
                 if batch.full {
                     records = self.known.image.delta(&next);
                 }
-                self.known = Known { epoch: batch.epoch, offset: batch.offset, image: next };
+                self.known =
+                    ReceivedMetadata { epoch: batch.epoch, offset: batch.offset, image: next };
                 return Ok(Some(records));
             }
         }
         Ok(None)
     }
 
-    /// The metadata received so far.
-    pub fn known(&self) -> &Known {
+    pub fn received(&self) -> &ReceivedMetadata {
         &self.known
     }
 }

@@ -18,7 +18,7 @@ use kafka::messages::{
 };
 use metadata::{ClusterImage, Uuid, unclean_recovery};
 
-use super::controllers::{Quorum, describe_quorum};
+use super::controllers::{QuorumResponses, describe_quorum};
 use client::{Client, ClientError, Connection};
 
 /// Kafka's metadata topic, which a DescribeQuorum request must name.
@@ -99,7 +99,7 @@ impl BrokerView {
         format!("{}:{}", self.host, self.port)
     }
 
-    fn listed(host: &str, port: i32, rack: Option<&str>, fenced: bool) -> Self {
+    fn from_listing(host: &str, port: i32, rack: Option<&str>, fenced: bool) -> Self {
         Self {
             host: host.to_owned(),
             port: u16::try_from(port).unwrap_or_default(),
@@ -112,13 +112,12 @@ impl BrokerView {
 }
 
 impl PartitionView {
-    /// Whether the partition is under-replicated.
-    pub(super) fn misses_replicas(&self) -> bool {
+    pub(super) fn is_under_replicated(&self) -> bool {
         self.isr.len() < self.replicas.len()
     }
 
     /// The brokers whose replicas are not in sync.
-    pub(super) fn missing(&self) -> Vec<i32> {
+    pub(super) fn out_of_sync_replicas(&self) -> Vec<i32> {
         self.replicas.iter().copied().filter(|id| !self.isr.contains(id)).collect()
     }
 }
@@ -187,7 +186,7 @@ impl View {
     ) -> Self {
         let named = metadata.brokers.iter();
         let named = named.map(|it| {
-            (it.node_id, BrokerView::listed(&it.host, it.port, it.rack.as_deref(), false))
+            (it.node_id, BrokerView::from_listing(&it.host, it.port, it.rack.as_deref(), false))
         });
         // Prefer DescribeCluster, because Metadata briefly keeps listing a fenced broker.
         let brokers: BTreeMap<i32, BrokerView> =
@@ -220,7 +219,10 @@ impl View {
     /// A view with brokers but no partitions, from a DescribeCluster response.
     pub(super) fn of_cluster(cluster: &DescribeClusterResponse) -> Self {
         let brokers = cluster.brokers.iter().map(|it| {
-            (it.broker_id, BrokerView::listed(&it.host, it.port, it.rack.as_deref(), it.is_fenced))
+            (
+                it.broker_id,
+                BrokerView::from_listing(&it.host, it.port, it.rack.as_deref(), it.is_fenced),
+            )
         });
         let cluster_id = Some(cluster.cluster_id.to_string());
         Self { cluster_id, brokers: brokers.collect(), ..Self::default() }
@@ -255,21 +257,25 @@ pub(super) async fn describe_cluster(
 }
 
 /// Converts the protocol's -1, an unknown offset or time, to `None`.
-fn known(value: i64) -> Option<i64> {
+fn non_negative(value: i64) -> Option<i64> {
     Some(value).filter(|value| *value >= 0)
 }
 
 /// For each voter, whether it is unresponsive. `heard_ms` has the time of each voter's last contact
 /// with the active controller, or -1 for no contact since the election. If all are -1, as in
 /// ZooKeeper mode, no voter counts as unresponsive.
-fn silent(heard_ms: &[i64]) -> Vec<bool> {
+fn unresponsive_voters(heard_ms: &[i64]) -> Vec<bool> {
     let now_ms = heard_ms.iter().copied().max().unwrap_or(-1);
     heard_ms.iter().map(|heard_ms| now_ms >= 0 && now_ms - heard_ms > SILENCE_MS).collect()
 }
 
 impl QuorumView {
     /// Sends DescribeQuorum directly to the controllers.
-    pub async fn ask(&self, cluster_id: &str, credentials: &Credentials) -> Quorum {
+    pub async fn query_controllers(
+        &self,
+        cluster_id: &str,
+        credentials: &Credentials,
+    ) -> QuorumResponses {
         let endpoints: Vec<String> =
             self.controllers.values().map(|controller| controller.endpoint.clone()).collect();
         describe_quorum(&endpoints, cluster_id, credentials).await
@@ -295,24 +301,25 @@ impl QuorumView {
     pub(super) fn of_reply(reply: &DescribeQuorumReply) -> Self {
         let heard_ms: Vec<i64> =
             reply.members.iter().map(|it| it.last_fetch_timestamp_ms).collect();
-        let members = reply.members.iter().zip(silent(&heard_ms)).map(|(it, is_silent)| {
-            let view = ControllerView {
-                endpoint: it.endpoint.clone(),
-                voter: it.voter,
-                directory_id: Some(it.directory_id.clone()).filter(|id| !id.is_empty()),
-                log_end_offset: known(it.log_end_offset),
-                last_fetch_timestamp_ms: known(it.last_fetch_timestamp_ms),
-                last_caught_up_timestamp_ms: known(it.last_caught_up_timestamp_ms),
-                is_silent,
-            };
-            (it.id, view)
-        });
+        let members =
+            reply.members.iter().zip(unresponsive_voters(&heard_ms)).map(|(it, is_silent)| {
+                let view = ControllerView {
+                    endpoint: it.endpoint.clone(),
+                    voter: it.voter,
+                    directory_id: Some(it.directory_id.clone()).filter(|id| !id.is_empty()),
+                    log_end_offset: non_negative(it.log_end_offset),
+                    last_fetch_timestamp_ms: non_negative(it.last_fetch_timestamp_ms),
+                    last_caught_up_timestamp_ms: non_negative(it.last_caught_up_timestamp_ms),
+                    is_silent,
+                };
+                (it.id, view)
+            });
         Self {
             active: Some(reply.active_id).filter(|id| *id >= 0),
             epoch: reply.epoch.map_or(0, |it| it.term),
             committed_offset: Some(reply.committed_offset),
             controllers: members.collect(),
-            store_problem: reply.store_problem(),
+            store_problem: reply.store_rejection_message(),
             healing: Some(reply.healing.clone()).filter(|it| !it.is_empty()),
         }
     }
@@ -334,7 +341,7 @@ impl QuorumView {
             listener.map(|it| format!("{}:{}", it.host, it.port)).unwrap_or_default()
         };
         let heard_ms = partition.current_voters.iter().map(|voter| voter.last_fetch_timestamp);
-        let silent = silent(&heard_ms.collect::<Vec<_>>());
+        let silent = unresponsive_voters(&heard_ms.collect::<Vec<_>>());
         Some(Self {
             store_problem: problem.map(str::to_owned),
             healing: response
@@ -362,9 +369,9 @@ impl QuorumView {
                         directory_id: Some(&voter.replica_directory_id)
                             .filter(|id| !id.is_nil())
                             .map(format_uuid),
-                        log_end_offset: known(voter.log_end_offset).filter(|_| has_log),
-                        last_fetch_timestamp_ms: known(voter.last_fetch_timestamp),
-                        last_caught_up_timestamp_ms: known(voter.last_caught_up_timestamp),
+                        log_end_offset: non_negative(voter.log_end_offset).filter(|_| has_log),
+                        last_fetch_timestamp_ms: non_negative(voter.last_fetch_timestamp),
+                        last_caught_up_timestamp_ms: non_negative(voter.last_caught_up_timestamp),
                     };
                     (voter.replica_id, view)
                 })
@@ -378,9 +385,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn voters_that_are_not_heard_are_silent_where_anybody_is() {
-        assert_eq!(silent(&[50_000, 49_000, 20_000]), [false, false, true]);
-        assert_eq!(silent(&[50_000, -1]), [false, true]);
-        assert_eq!(silent(&[-1, -1, -1]), [false; 3]);
+    fn a_voter_is_unresponsive_only_if_another_has_recent_contact() {
+        assert_eq!(unresponsive_voters(&[50_000, 49_000, 20_000]), [false, false, true]);
+        assert_eq!(unresponsive_voters(&[50_000, -1]), [false, true]);
+        assert_eq!(unresponsive_voters(&[-1, -1, -1]), [false; 3]);
     }
 }

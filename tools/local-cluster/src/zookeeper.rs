@@ -10,7 +10,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::java::{LOGGING, Search, ZooKeeper};
+use super::java::{LOGGING, Search, ZooKeeperInstallation};
 use super::secure::ZOOKEEPER_JAAS;
 use super::state::{ClusterState, Role, Server, ServerId, zookeeper_ports};
 
@@ -53,7 +53,7 @@ pub fn can_start_zookeeper() -> bool {
 /// logging configuration if needed.
 pub(super) fn command(id: ServerId, data: &Path) -> Result<(PathBuf, Vec<String>)> {
     let search = Search::of_this_process();
-    let record = id.folder(data).join(INSTALLATION);
+    let record = id.directory(data).join(INSTALLATION);
     let found = search.recorded_zookeeper(&record).and_then(|it| Ok((it, search.java()?)));
     let (zookeeper, java) = found.map_err(|error| {
         anyhow!("{error}. To use a running ensemble instead, specify --zookeeper HOST:PORT,...")
@@ -64,20 +64,20 @@ pub(super) fn command(id: ServerId, data: &Path) -> Result<(PathBuf, Vec<String>
             .with_context(|| format!("cannot write {}", record.display()))?;
     }
     let mut class_path = zookeeper.class_path();
-    if let ZooKeeper::Release(_) = zookeeper {
-        let logging = id.folder(data).join("logging");
+    if let ZooKeeperInstallation::Release(_) = zookeeper {
+        let logging = id.directory(data).join("logging");
         write_logging(&logging).with_context(|| format!("cannot write {}", logging.display()))?;
         class_path = format!("{}:{class_path}", logging.display());
     }
     let mut arguments: Vec<String> = JVM.iter().map(ToString::to_string).collect();
-    let jaas = id.folder(data).join(ZOOKEEPER_JAAS);
+    let jaas = id.directory(data).join(ZOOKEEPER_JAAS);
     if jaas.exists() {
         arguments.push(format!("-Djava.security.auth.login.config={}", jaas.display()));
     }
     arguments.push("-cp".into());
     arguments.push(class_path);
     arguments.push("org.apache.zookeeper.server.quorum.QuorumPeerMain".into());
-    arguments.push(id.properties(data).display().to_string());
+    arguments.push(id.properties_path(data).display().to_string());
     Ok((java, arguments))
 }
 
@@ -89,7 +89,7 @@ fn write_logging(directory: &Path) -> std::io::Result<()> {
 
 /// Writes the server's `zoo.cfg` and `myid`.
 pub(super) fn write_files(server: &Server, cluster: &ClusterState, data: &Path) -> Result<()> {
-    let directory = server.id.folder(data).join("data");
+    let directory = server.id.directory(data).join("data");
     fs::create_dir_all(&directory)
         .with_context(|| format!("cannot create {}", directory.display()))?;
     let mut text = configuration(server, cluster, &directory);
@@ -99,12 +99,12 @@ pub(super) fn write_files(server: &Server, cluster: &ClusterState, data: &Path) 
         // the SCRAM credentials.
         fs::set_permissions(&directory, fs::Permissions::from_mode(0o700))
             .with_context(|| format!("cannot restrict access to {}", directory.display()))?;
-        files.copy(ZOOKEEPER_JAAS, &server.id.folder(data))?;
+        files.copy(ZOOKEEPER_JAAS, &server.id.directory(data))?;
     }
     let myid = directory.join("myid");
     fs::write(&myid, server.id.id.to_string())
         .with_context(|| format!("cannot write {}", myid.display()))?;
-    let path = server.id.properties(data);
+    let path = server.id.properties_path(data);
     fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))
 }
 
@@ -140,7 +140,8 @@ pub(super) async fn leader(state: &ClusterState) -> Result<ServerId> {
         bail!("this cluster has no local ZooKeeper servers (mode {})", state.mode);
     }
     let running = state.of_role(Role::ZooKeeper).filter(|server| server.is_alive());
-    let parts = running.map(|server| async move { (server.id, part(&server.endpoint()).await) });
+    let parts =
+        running.map(|server| async move { (server.id, ensemble_role(&server.endpoint()).await) });
     let parts = futures::future::join_all(parts).await;
     let leader = parts.into_iter().find(|(_, part)| *part == Some(EnsembleRole::Leader));
     let leader =
@@ -148,8 +149,8 @@ pub(super) async fn leader(state: &ClusterState) -> Result<ServerId> {
     Ok(leader.0)
 }
 
-/// A server's role in the ensemble. `None` if it is not in a quorum or does not respond.
-pub(super) async fn part(endpoint: &str) -> Option<EnsembleRole> {
+/// Returns `None` if the server is not in a quorum or does not respond.
+pub(super) async fn ensemble_role(endpoint: &str) -> Option<EnsembleRole> {
     let answer =
         tokio::time::timeout(RESPONSE_TIMEOUT, four_letters(endpoint, "srvr")).await.ok()?;
     parse_role(&answer.ok()?)
@@ -195,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_tells_its_part_once_it_has_one() {
+    fn a_server_reports_its_role_once_it_has_one() {
         assert_eq!(
             parse_role("Zookeeper version: 3.8\nMode: leader\n"),
             Some(EnsembleRole::Leader)

@@ -19,7 +19,7 @@ fn spec(partitions: &[i32], subscriptions: &[u8], owners: &[usize]) -> GroupSpec
         .collect();
     let members = subscriptions.iter().enumerate().map(|(index, bits)| {
         let subscribed = topics.iter().filter(|topic| bits & (1 << topic.id.as_u128()) != 0);
-        let owned = all(&topics).zip(owners).filter(|(_, owner)| **owner == index);
+        let owned = all_partitions(&topics).zip(owners).filter(|(_, owner)| **owner == index);
         MemberSpec {
             id: format!("m{index}").into(),
             named_topics: Arc::new(subscribed.map(|topic| topic.name.clone()).collect()),
@@ -30,7 +30,7 @@ fn spec(partitions: &[i32], subscriptions: &[u8], owners: &[usize]) -> GroupSpec
     GroupSpec { members: members.collect(), topics }
 }
 
-fn all(topics: &[Topic]) -> impl Iterator<Item = (Uuid, i32)> {
+fn all_partitions(topics: &[Topic]) -> impl Iterator<Item = (Uuid, i32)> {
     topics.iter().flat_map(|topic| (0..topic.partitions).map(|index| (topic.id, index)))
 }
 
@@ -44,7 +44,7 @@ proptest! {
         let spec = spec(&partitions, &subscriptions, &owners);
         for assignor in [Assignor::Uniform, Assignor::Range] {
             let targets = assignor.assign(&spec);
-            for partition in all(&spec.topics) {
+            for partition in all_partitions(&spec.topics) {
                 let subscribes = |member: &usize| subscriptions[*member] & (1 << partition.0.as_u128()) != 0;
                 let members = 0..targets.len();
                 let lowest = members.clone().filter(subscribes).map(|it| targets[it].1.len()).min();
@@ -65,7 +65,7 @@ proptest! {
         owners in vec(0..4_usize, 0..40),
     ) {
         let spec = spec(&partitions, &vec![15; members], &owners);
-        let total = all(&spec.topics).count();
+        let total = all_partitions(&spec.topics).count();
         let (quota, extra) = (total / members, total % members);
         let before = spec.members.iter().map(|member| member.target.len());
         let above_quota = before.clone().filter(|count| *count > quota).count();

@@ -16,7 +16,7 @@ use crate::{PartitionId, Partitions};
 /// even assignment.
 const ROUNDS_MAX: usize = 32;
 
-struct Pool {
+struct TopicPool {
     /// The partitions of each subscriber, keyed by member index.
     assigned: BTreeMap<usize, Vec<PartitionId>>,
     unassigned: Vec<PartitionId>,
@@ -31,7 +31,7 @@ pub(super) fn assign(spec: &GroupSpec) -> Vec<Partitions> {
     // Assign the topics with the fewest subscribers first.
     pools.sort_by_key(|pool| pool.assigned.len());
     for pool in &mut pools {
-        pool.fill(&mut loads);
+        pool.assign_unassigned(&mut loads);
     }
     for _ in 0..ROUNDS_MAX {
         if pools.iter_mut().map(|pool| pool.balance(&mut loads)).sum::<usize>() == 0 {
@@ -47,14 +47,14 @@ pub(super) fn assign(spec: &GroupSpec) -> Vec<Partitions> {
 
 /// Groups topics with the same subscribers into pools. Each partition starts with its previous
 /// owner, if that member still subscribes to the topic.
-fn pools(spec: &GroupSpec) -> Vec<Pool> {
+fn pools(spec: &GroupSpec) -> Vec<TopicPool> {
     let mut owners = BTreeMap::new();
     for (index, member) in spec.members.iter().enumerate() {
         owners.extend(member.target.iter().map(|partition| (*partition, index)));
     }
     let pools = spec.topics_by_subscribers().into_iter().map(|(subscribers, topics)| {
         let assigned = subscribers.into_iter().map(|member| (member, Vec::new())).collect();
-        let mut pool = Pool { assigned, unassigned: Vec::new() };
+        let mut pool = TopicPool { assigned, unassigned: Vec::new() };
         for topic in topics {
             for partition in (0..topic.partitions).map(|index| (topic.id, index)) {
                 let kept = owners.get(&partition).and_then(|owner| pool.assigned.get_mut(owner));
@@ -71,21 +71,21 @@ fn pools(spec: &GroupSpec) -> Vec<Pool> {
     pools.collect()
 }
 
-impl Pool {
-    fn by_load(&self, loads: &[usize]) -> BTreeSet<(usize, usize)> {
+impl TopicPool {
+    fn members_by_load(&self, loads: &[usize]) -> BTreeSet<(usize, usize)> {
         self.assigned.keys().map(|&member| (loads[member], member)).collect()
     }
 
-    fn fill(&mut self, loads: &mut [usize]) {
-        let mut receivers = self.by_load(loads);
+    fn assign_unassigned(&mut self, loads: &mut [usize]) {
+        let mut receivers = self.members_by_load(loads);
         for partition in std::mem::take(&mut self.unassigned) {
-            self.give(partition, &mut receivers, loads);
+            self.assign_to_least_loaded(partition, &mut receivers, loads);
         }
     }
 
     /// Moves partitions from the most to the least loaded subscribers. Returns how many moved.
     fn balance(&mut self, loads: &mut [usize]) -> usize {
-        let mut members = self.by_load(loads);
+        let mut members = self.members_by_load(loads);
         let mut moved = 0;
         while let Some((load, donor)) = members.pop_last()
             && members.first().is_some_and(|(lowest, _)| lowest + 1 < load)
@@ -94,7 +94,7 @@ impl Pool {
             let Some(partition) = self.assigned.get_mut(&donor).and_then(Vec::pop) else {
                 continue;
             };
-            self.give(partition, &mut members, loads);
+            self.assign_to_least_loaded(partition, &mut members, loads);
             loads[donor] -= 1;
             members.insert((loads[donor], donor));
             moved += 1;
@@ -102,8 +102,7 @@ impl Pool {
         moved
     }
 
-    /// Assigns a partition to the least loaded of `members`.
-    fn give(
+    fn assign_to_least_loaded(
         &mut self,
         partition: PartitionId,
         members: &mut BTreeSet<(usize, usize)>,

@@ -7,13 +7,13 @@
 
 use coordinator_state::Cluster;
 
-use super::state::{Classic, Member, Progress};
+use super::state::{ClassicProtocolState, Member, ReconciliationState};
 use super::{ConsumerGroup, embedded};
 use crate::Name;
 use crate::context::Context;
 use crate::group::CONSUMER;
 use crate::membership::MEMBER_ID_REQUIRED_VERSION;
-use crate::reply::{GroupError, JoinReply, Joined, LeftMember, Synced};
+use crate::reply::{GroupError, JoinReply, JoinSuccess, MemberLeaveResult, SyncSuccess};
 use crate::request::{Heartbeat, Join, LeavingMember, Sync};
 
 impl ConsumerGroup {
@@ -37,10 +37,10 @@ impl ConsumerGroup {
         cluster: &dyn Cluster,
         id: &Name,
         join: &Join,
-    ) -> Result<Joined, GroupError> {
-        let protocol = join.protocols.first().filter(|_| self.supports(join));
+    ) -> Result<JoinSuccess, GroupError> {
+        let protocol = join.protocols.first().filter(|_| self.shares_classic_protocol(join));
         let protocol = protocol.ok_or(GroupError::InconsistentGroupProtocol)?;
-        let subscription = embedded::subscription(&protocol.metadata, cluster)
+        let subscription = embedded::decode_subscription(&protocol.metadata, cluster)
             .ok_or(GroupError::InconsistentGroupProtocol)?;
         let instance_id = join.group_instance_id.as_ref();
         let is_new = join.member_id.is_empty();
@@ -66,7 +66,7 @@ impl ConsumerGroup {
             pattern: None,
             rebalance_timeout_ms: join.rebalance_timeout_ms,
             assignor: None,
-            classic: Some(Classic {
+            classic: Some(ClassicProtocolState {
                 session_timeout_ms: join.session_timeout_ms,
                 protocols: join.protocols.clone(),
             }),
@@ -77,8 +77,8 @@ impl ConsumerGroup {
         self.renew_session(context, cluster, id);
         // The member must send SyncGroup within its rebalance timeout.
         context.schedule(self.rebalance_timer(id), join.rebalance_timeout_ms.into());
-        Ok(Joined {
-            generation_id: self.state.current(id).epoch,
+        Ok(JoinSuccess {
+            generation_id: self.state.current_assignment(id).epoch,
             protocol_type: Some(join.protocol_type.clone()),
             protocol_name: Some(protocol.name.clone()),
             leader: Name::default(),
@@ -89,7 +89,7 @@ impl ConsumerGroup {
 
     /// Whether the joining consumer shares a protocol (assignor) with all classic members. Without
     /// a common one, the group could not be downgraded to a classic group.
-    fn supports(&self, join: &Join) -> bool {
+    fn shares_classic_protocol(&self, join: &Join) -> bool {
         let is_shared = |name: &Name| {
             let mut others = self.state.members.values().filter_map(|it| it.classic.as_ref());
             others.all(|other| other.protocols.iter().any(|it| it.name == *name))
@@ -102,10 +102,10 @@ impl ConsumerGroup {
         id: &Name,
         instance_id: Option<&Name>,
         generation_id: i32,
-    ) -> Result<&Classic, GroupError> {
+    ) -> Result<&ClassicProtocolState, GroupError> {
         let classic =
             self.member(id, instance_id)?.classic.as_ref().ok_or(GroupError::UnknownMemberId)?;
-        if generation_id != self.state.current(id).epoch {
+        if generation_id != self.state.current_assignment(id).epoch {
             return Err(GroupError::IllegalGeneration);
         }
         Ok(classic)
@@ -116,7 +116,7 @@ impl ConsumerGroup {
         context: &mut Context,
         cluster: &dyn Cluster,
         sync: &Sync,
-    ) -> Result<Synced, GroupError> {
+    ) -> Result<SyncSuccess, GroupError> {
         let id = &sync.member_id;
         let classic =
             self.classic_member(id, sync.group_instance_id.as_ref(), sync.generation_id)?;
@@ -127,14 +127,15 @@ impl ConsumerGroup {
             .filter(|_| sync.protocol_type.as_deref().is_none_or(|it| it == CONSUMER))
             .ok_or(GroupError::InconsistentGroupProtocol)?;
         self.renew_session(context, cluster, id);
-        let current = self.state.current(id);
-        if current.epoch < self.state.assignment_epoch() && current.progress != Progress::Unrevoked
+        let current = self.state.current_assignment(id);
+        if current.epoch < self.state.assignment_epoch()
+            && current.progress != ReconciliationState::Unrevoked
         {
             self.start_rebalance_timer(context, id);
             return Err(GroupError::RebalanceInProgress);
         }
         context.timers.cancel(&self.rebalance_timer(id));
-        Ok(Synced {
+        Ok(SyncSuccess {
             protocol_type: sync.protocol_type.clone(),
             protocol_name: sync.protocol_name.clone(),
             assignment: embedded::encode_assignment(&current.assigned, &protocol.metadata, cluster),
@@ -151,12 +152,12 @@ impl ConsumerGroup {
         self.classic_member(id, heartbeat.group_instance_id.as_ref(), heartbeat.generation_id)?;
         self.renew_session(context, cluster, id);
         self.refresh_target(context, cluster);
-        let current = self.state.current(id);
+        let current = self.state.current_assignment(id);
         let must_rejoin = match current.progress {
             _ if current.epoch < self.state.assignment_epoch() => true,
-            Progress::Stable => false,
-            Progress::Unrevoked => true,
-            Progress::Unreleased => (self.subscribed_target(cluster, id).iter())
+            ReconciliationState::Stable => false,
+            ReconciliationState::Unrevoked => true,
+            ReconciliationState::Unreleased => (self.subscribed_target(cluster, id).iter())
                 .all(|it| current.assigned.contains_key(it) || !self.state.owned.contains_key(it)),
         };
         if must_rejoin {
@@ -172,7 +173,7 @@ impl ConsumerGroup {
         context: &mut Context,
         cluster: &dyn Cluster,
         members: &[LeavingMember],
-    ) -> Vec<LeftMember> {
+    ) -> Vec<MemberLeaveResult> {
         let mut ids = Vec::new();
         let mut results = Vec::with_capacity(members.len());
         for leaving in members {
@@ -181,7 +182,7 @@ impl ConsumerGroup {
             let id =
                 by_instance.filter(|_| leaving.member_id.is_empty()).unwrap_or(&leaving.member_id);
             let result = self.member(id, instance_id).map(|_| ids.push(id.clone()));
-            results.push(LeftMember::new(leaving, result));
+            results.push(MemberLeaveResult::new(leaving, result));
         }
         self.remove_members(context, cluster, &ids, "it left the group");
         results

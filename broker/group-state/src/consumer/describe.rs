@@ -8,7 +8,7 @@ use kafka::messages::consumer_group_describe::{
 
 use super::ConsumerGroup;
 use crate::config::Config;
-use crate::records::string;
+use crate::records::to_wire_string;
 use crate::{Partitions, by_topic};
 
 const CLASSIC_MEMBER: i8 = 0;
@@ -34,20 +34,20 @@ impl ConsumerGroup {
 
     pub(crate) fn describe(&self, config: &Config, cluster: &dyn Cluster) -> DescribedGroup {
         let members = self.state.members.iter().map(|(id, member)| {
-            let current = self.state.current(id);
+            let current = self.state.current_assignment(id);
             Member {
-                member_id: string(id),
-                instance_id: member.instance_id.as_ref().map(string),
-                rack_id: member.rack_id.as_ref().map(string),
+                member_id: to_wire_string(id),
+                instance_id: member.instance_id.as_ref().map(to_wire_string),
+                rack_id: member.rack_id.as_ref().map(to_wire_string),
                 member_epoch: current.epoch,
-                client_id: string(&member.client_id),
-                client_host: string(&member.client_host),
-                subscribed_topic_names: member.topics.iter().map(string).collect(),
+                client_id: to_wire_string(&member.client_id),
+                client_host: to_wire_string(&member.client_host),
+                subscribed_topic_names: member.topics.iter().map(to_wire_string).collect(),
                 subscribed_topic_regex: Some(
-                    member.pattern.as_ref().map(string).unwrap_or_default(),
+                    member.pattern.as_ref().map(to_wire_string).unwrap_or_default(),
                 ),
                 assignment: assignment(&current.partitions().copied().collect(), cluster),
-                target_assignment: assignment(&self.state.target(id), cluster),
+                target_assignment: assignment(&self.state.target_assignment(id), cluster),
                 member_type: if member.classic.is_some() {
                     CLASSIC_MEMBER
                 } else {
@@ -56,7 +56,7 @@ impl ConsumerGroup {
             }
         });
         DescribedGroup {
-            group_id: string(&self.id),
+            group_id: to_wire_string(&self.id),
             group_state: Str::from_static(self.state_name()),
             group_epoch: self.state.epoch(),
             assignment_epoch: self.state.assignment_epoch(),
@@ -69,7 +69,7 @@ impl ConsumerGroup {
 
 fn assignment(partitions: &Partitions, cluster: &dyn Cluster) -> Assignment {
     let topics = by_topic(partitions).filter_map(|(topic_id, partitions)| {
-        let topic_name = string(&cluster.topic_by_id(topic_id)?.name);
+        let topic_name = to_wire_string(&cluster.topic_by_id(topic_id)?.name);
         Some(TopicPartitions { topic_id, topic_name, partitions })
     });
     Assignment { topic_partitions: topics.collect() }

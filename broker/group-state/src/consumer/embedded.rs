@@ -8,9 +8,9 @@ use kafka::messages::consumer_protocol_assignment::TopicPartition;
 use kafka::messages::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
 use kafka::{Data, Str};
 
-use super::state::Owned;
+use super::state::OwnedPartitions;
 use crate::admission::NAME_BYTES_MAX;
-use crate::records::{encode, name, string};
+use crate::records::{encode, to_name, to_wire_string};
 use crate::reply::GroupError;
 use crate::{Name, Partitions, TopicNames, by_topic};
 
@@ -27,20 +27,20 @@ pub(super) struct Subscription {
     pub(super) owned: Partitions,
 }
 
-pub(super) fn subscription(metadata: &Bytes, cluster: &dyn Cluster) -> Option<Subscription> {
+pub(super) fn decode_subscription(metadata: &Bytes, cluster: &dyn Cluster) -> Option<Subscription> {
     let decoded = ConsumerProtocolSubscription::from_versioned_or_newer(metadata.clone()).ok()?;
     if decoded.topics.iter().chain(&decoded.rack_id).any(|it| it.len() > NAME_BYTES_MAX) {
         return None;
     }
     let owned = decoded.owned_partitions.into_iter().map(|it| (it.topic, it.partitions));
     Some(Subscription {
-        topics: Arc::new(decoded.topics.iter().map(name).collect()),
-        rack_id: decoded.rack_id.as_ref().filter(|it| !it.is_empty()).map(name),
-        owned: by_id(owned, cluster),
+        topics: Arc::new(decoded.topics.iter().map(to_name).collect()),
+        rack_id: decoded.rack_id.as_ref().filter(|it| !it.is_empty()).map(to_name),
+        owned: resolve_topic_ids(owned, cluster),
     })
 }
 
-pub(super) fn assignment(
+pub(super) fn decode_assignment(
     bytes: &Bytes,
     assignor: &str,
     cluster: &dyn Cluster,
@@ -57,26 +57,32 @@ pub(super) fn assignment(
             "its assignor attaches user data to assignments; switch to a built-in assignor first",
         ));
     }
-    Ok(by_id(decoded.assigned_partitions.into_iter().map(|it| (it.topic, it.partitions)), cluster))
+    Ok(resolve_topic_ids(
+        decoded.assigned_partitions.into_iter().map(|it| (it.topic, it.partitions)),
+        cluster,
+    ))
 }
 
 /// Encodes an assignment for a classic consumer, in the consumer protocol version that its
 /// subscription used.
 pub(super) fn encode_assignment(
-    assigned: &Owned,
+    assigned: &OwnedPartitions,
     subscription: &[u8],
     cluster: &dyn Cluster,
 ) -> Bytes {
     let version = subscription.first_chunk().map_or(0, |bytes| i16::from_be_bytes(*bytes));
     let topics = by_topic(assigned.keys()).filter_map(|(id, partitions)| {
-        Some(TopicPartition { topic: string(&cluster.topic_by_id(id)?.name), partitions })
+        Some(TopicPartition { topic: to_wire_string(&cluster.topic_by_id(id)?.name), partitions })
     });
     let assignment =
         ConsumerProtocolAssignment { assigned_partitions: topics.collect(), user_data: None };
     encode(&assignment, version.clamp(0, *ConsumerProtocolAssignment::VERSIONS.end()))
 }
 
-fn by_id(topics: impl Iterator<Item = (Str, Vec<i32>)>, cluster: &dyn Cluster) -> Partitions {
+fn resolve_topic_ids(
+    topics: impl Iterator<Item = (Str, Vec<i32>)>,
+    cluster: &dyn Cluster,
+) -> Partitions {
     let known = topics.filter_map(|(name, indexes)| Some((cluster.topic(&name)?.id, indexes)));
     known.flat_map(|(id, indexes)| indexes.into_iter().map(move |index| (id, index))).collect()
 }

@@ -4,7 +4,7 @@
 use coordinator_state::Cluster;
 
 use super::ConsumerGroup;
-use super::state::{Change, Current, Member, Owned};
+use super::state::{Change, CurrentAssignment, Member, OwnedPartitions};
 use crate::Name;
 use crate::config::{Config, HEARTBEAT_INTERVAL};
 use crate::context::Context;
@@ -26,29 +26,30 @@ impl ConsumerGroup {
         self.check_pattern_count(&context.config, request)?;
         if request.member_epoch != JOIN_EPOCH {
             self.member(id, request.instance_id.as_ref())?;
-            check_epoch(&self.state.current(id), request)?;
-        } else if let Some(old_id) = self.predecessor(request)? {
+            check_epoch(&self.state.current_assignment(id), request)?;
+        } else if let Some(old_id) = self.replaced_member_id(request)? {
             self.replace_member(context, &old_id, id);
         } else {
             self.check_capacity(&context.config, id)?;
         }
 
-        let before = self.state.current(id);
-        let member = updated(self.state.members.get(id).cloned().unwrap_or_default(), request);
+        let before = self.state.current_assignment(id);
+        let member =
+            updated_member(self.state.members.get(id).cloned().unwrap_or_default(), request);
         let subscription_changed = self.update_member(&context.config, cluster, id, member);
         self.refresh_pattern(context, id, &request.search);
         self.refresh_target(context, cluster);
         self.reconcile(cluster, id, request.owned.as_ref(), subscription_changed);
         self.renew_session(context, cluster, id);
 
-        let after = self.state.current(id);
+        let after = self.state.current_assignment(id);
         let is_changed =
             !std::sync::Arc::ptr_eq(&before, &after) && before.assigned != after.assigned;
         if is_changed {
             // Cancel the running timer, so that each revocation gets the whole rebalance timeout.
             context.timers.cancel(&self.rebalance_timer(id));
         }
-        self.watch_revocation(context, id);
+        self.update_revocation_timer(context, id);
         let interval_ms = context.config.consumer.heartbeat_interval_ms;
         Ok(MemberStatus {
             member_id: id.clone(),
@@ -61,14 +62,14 @@ impl ConsumerGroup {
     }
 
     /// The id of the member that a joining static member replaces.
-    fn predecessor(&self, request: &ConsumerHeartbeat) -> Result<Option<Name>, GroupError> {
+    fn replaced_member_id(&self, request: &ConsumerHeartbeat) -> Result<Option<Name>, GroupError> {
         let owner = request.instance_id.as_ref().and_then(|it| self.state.static_member(it));
         // If the instance id already belongs to this member id, no member is replaced: the member
         // is retrying a join whose response was lost, or rejoining after being fenced.
         let Some(old_id) = owner.filter(|id| **id != request.member_id) else { return Ok(None) };
         // A static member of the classic protocol sends no LeaveGroup when it shuts down, so it
         // always counts as having left.
-        let has_left = self.state.current(old_id).epoch == STATIC_LEAVE_EPOCH
+        let has_left = self.state.current_assignment(old_id).epoch == STATIC_LEAVE_EPOCH
             || self.state.members[old_id].classic.is_some();
         if !has_left {
             Err(GroupError::UnreleasedInstanceId)
@@ -106,12 +107,16 @@ impl ConsumerGroup {
         if request.member_epoch == STATIC_LEAVE_EPOCH {
             // Mark the static member as having left, but keep its partitions reserved until its
             // session times out.
-            let current = self.state.current(id);
+            let current = self.state.current_assignment(id);
             let assigned = current.assigned.keys().map(|partition| (*partition, 0)).collect();
-            let left =
-                Current { epoch: STATIC_LEAVE_EPOCH, assigned, revoking: Owned::new(), ..*current };
-            self.change(Change::Current(id.clone(), Some(left.into())));
-            self.watch_revocation(context, id);
+            let left = CurrentAssignment {
+                epoch: STATIC_LEAVE_EPOCH,
+                assigned,
+                revoking: OwnedPartitions::new(),
+                ..*current
+            };
+            self.apply_change(Change::Current(id.clone(), Some(left.into())));
+            self.update_revocation_timer(context, id);
         } else {
             self.remove_members(context, cluster, std::slice::from_ref(id), "it left the group");
         }
@@ -126,7 +131,7 @@ impl ConsumerGroup {
 
 /// Checks the request's member epoch. The previous epoch is accepted too (the member missed a
 /// response), if the member owns only partitions that are still assigned to it.
-fn check_epoch(current: &Current, request: &ConsumerHeartbeat) -> Result<(), GroupError> {
+fn check_epoch(current: &CurrentAssignment, request: &ConsumerHeartbeat) -> Result<(), GroupError> {
     let epoch = request.member_epoch;
     let missed_response = epoch < current.epoch
         && epoch == current.previous_epoch
@@ -141,7 +146,7 @@ fn check_epoch(current: &Current, request: &ConsumerHeartbeat) -> Result<(), Gro
     }
 }
 
-fn updated(mut old: Member, request: &ConsumerHeartbeat) -> Member {
+fn updated_member(mut old: Member, request: &ConsumerHeartbeat) -> Member {
     if request.member_epoch == JOIN_EPOCH {
         // Start from the defaults, since a join carries all fields. A restarted static member must
         // not inherit a subscription that it no longer has.

@@ -8,8 +8,8 @@
 use std::collections::VecDeque;
 use std::mem::take;
 
-use super::{Change, ConsumerGroup, Origin, records};
-use crate::context::{Context, InFlight, Outcome};
+use super::{Change, ConsumerGroup, RollbackState, records};
+use crate::context::{Context, DeferredTransition, InFlightWrite};
 use crate::reply::{GroupError, Reply};
 use crate::{Record, ReplyToken};
 
@@ -19,29 +19,29 @@ const RECORD_OVERHEAD: usize = 24;
 #[derive(Debug, Default)]
 pub(super) struct Journal {
     /// The group changes made by the request or timeout that is being handled.
-    open: Batch,
+    open: ChangeBatch,
     /// The batches of group changes that are not replicated yet. Only the first is being written.
-    batches: VecDeque<Batch>,
+    batches: VecDeque<ChangeBatch>,
     /// Whether the write in flight has exceeded `offsets.commit.timeout.ms`. The write may still
     /// succeed.
     is_overdue: bool,
 }
 
 #[derive(Debug, Default)]
-struct Batch {
+struct ChangeBatch {
     records: Vec<Record>,
     bytes: usize,
     undo: Vec<Change>,
     replies: Vec<(ReplyToken, Reply)>,
 }
 
-pub(super) fn size(record: &Record) -> usize {
+pub(super) fn record_size(record: &Record) -> usize {
     RECORD_OVERHEAD + record.key.len() + record.value.as_ref().map_or(0, |value| value.len())
 }
 
 impl ConsumerGroup {
     /// Applies a change to the group, and adds its record to the current operation's batch.
-    pub(super) fn change(&mut self, change: Change) {
+    pub(super) fn apply_change(&mut self, change: Change) {
         self.append(records::encode(&self.id, &change));
         self.journal.open.undo.push(self.state.apply(change));
     }
@@ -49,7 +49,7 @@ impl ConsumerGroup {
     /// Adds a `__consumer_offsets` record to the current operation's batch, without applying it to
     /// the group's state.
     pub(super) fn append(&mut self, record: Record) {
-        self.journal.open.bytes += size(&record);
+        self.journal.open.bytes += record_size(&record);
         self.journal.open.records.push(record);
     }
 
@@ -61,7 +61,7 @@ impl ConsumerGroup {
         self.journal.batches.is_empty()
     }
 
-    pub(crate) fn is_overdue(&self) -> bool {
+    pub(crate) fn is_write_overdue(&self) -> bool {
         self.journal.is_overdue
     }
 
@@ -81,7 +81,7 @@ impl ConsumerGroup {
             _ => batches.push_back(open),
         }
         if batches.len() == 1 {
-            self.write_first(context);
+            self.write_oldest_batch(context);
         }
     }
 
@@ -93,20 +93,23 @@ impl ConsumerGroup {
         }
     }
 
-    fn write_first(&mut self, context: &mut Context) {
+    fn write_oldest_batch(&mut self, context: &mut Context) {
         if let Some(batch) = self.journal.batches.front_mut() {
-            let outcome = Some(Outcome::ConsumerGroup(self.id.clone()));
-            context.write(take(&mut batch.records), InFlight { outcome, ..InFlight::default() });
+            let outcome = Some(DeferredTransition::ConsumerGroup(self.id.clone()));
+            context.write(
+                take(&mut batch.records),
+                InFlightWrite { outcome, ..InFlightWrite::default() },
+            );
         }
     }
 
     pub(crate) fn write_succeeded(&mut self, context: &mut Context) {
-        self.origin = Origin::Stored;
+        self.origin = RollbackState::Stored;
         self.journal.is_overdue = false;
         for (token, reply) in self.journal.batches.pop_front().unwrap_or_default().replies {
             context.reply(token, reply);
         }
-        self.write_first(context);
+        self.write_oldest_batch(context);
     }
 
     pub(crate) fn write_timed_out(&mut self, context: &mut Context) {

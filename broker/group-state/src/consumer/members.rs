@@ -7,7 +7,7 @@ use coordinator_state::Cluster;
 use tracing::info;
 
 use super::ConsumerGroup;
-use super::state::{Change, Current, Member, Progress};
+use super::state::{Change, CurrentAssignment, Member, ReconciliationState};
 use crate::Name;
 use crate::config::{Config, SESSION_TIMEOUT};
 use crate::context::Context;
@@ -66,7 +66,7 @@ impl ConsumerGroup {
             && (self.state.matched_topics(&old).is_some()
                 || self.state.matched_topics(&new).is_some());
         let assignor = self.assignor(config);
-        self.change(Change::Member(id.clone(), Some(new)));
+        self.apply_change(Change::Member(id.clone(), Some(new)));
         self.release_pattern(old.pattern);
         if topics_changed || matches_changed || assignor != self.assignor(config) {
             self.bump_epoch(cluster);
@@ -83,13 +83,13 @@ impl ConsumerGroup {
             "a static member rejoined"
         );
         let member = self.state.members.get(old_id).cloned();
-        let target = self.state.target(old_id);
-        let current = Arc::unwrap_or_clone(self.state.current(old_id));
-        let current = Current { epoch: 0, previous_epoch: 0, ..current };
+        let target = self.state.target_assignment(old_id);
+        let current = Arc::unwrap_or_clone(self.state.current_assignment(old_id));
+        let current = CurrentAssignment { epoch: 0, previous_epoch: 0, ..current };
         self.delete_member(context, old_id);
-        self.change(Change::Member(new_id.clone(), member));
-        self.change(Change::Target(new_id.clone(), Some(target)));
-        self.change(Change::Current(new_id.clone(), Some(current.into())));
+        self.apply_change(Change::Member(new_id.clone(), member));
+        self.apply_change(Change::Target(new_id.clone(), Some(target)));
+        self.apply_change(Change::Current(new_id.clone(), Some(current.into())));
         // Discard an assignment that is being computed, because it uses the old member id.
         self.assigning = None;
     }
@@ -119,15 +119,15 @@ impl ConsumerGroup {
     fn delete_member(&mut self, context: &mut Context, id: &Name) {
         self.cancel_member_timers(context, id);
         self.deleted_topic_epochs.remove(id);
-        self.change(Change::Current(id.clone(), None));
-        self.change(Change::Target(id.clone(), None));
-        self.change(Change::Member(id.clone(), None));
+        self.apply_change(Change::Current(id.clone(), None));
+        self.apply_change(Change::Target(id.clone(), None));
+        self.apply_change(Change::Member(id.clone(), None));
     }
 
     /// Called after the group is loaded from the log. Starts the members' session timers. Also
     /// deletes assignments and regular expressions that belong to no member; these can exist if the
     /// load skipped unreadable records.
-    pub(crate) fn loaded(&mut self, context: &mut Context, cluster: &dyn Cluster) {
+    pub(crate) fn on_loaded(&mut self, context: &mut Context, cluster: &dyn Cluster) {
         let state = &self.state;
         let assigned = state.currents.keys().chain(state.targets.keys());
         let orphans: BTreeSet<Name> =
@@ -152,7 +152,7 @@ impl ConsumerGroup {
             if !context.timers.is_armed(&self.session_timer(id)) {
                 self.renew_session(context, cluster, id);
             }
-            self.watch_revocation(context, id);
+            self.update_revocation_timer(context, id);
         }
     }
 
@@ -168,12 +168,12 @@ impl ConsumerGroup {
 
     /// Starts a member's rebalance timer if it has partitions to revoke, and cancels it otherwise.
     /// Does nothing for a member of the classic protocol.
-    pub(super) fn watch_revocation(&self, context: &mut Context, id: &Name) {
+    pub(super) fn update_revocation_timer(&self, context: &mut Context, id: &Name) {
         if self.state.members[id].classic.is_some() {
             return;
         }
-        let current = self.state.current(id);
-        if current.progress == Progress::Unrevoked && !current.revoking.is_empty() {
+        let current = self.state.current_assignment(id);
+        if current.progress == ReconciliationState::Unrevoked && !current.revoking.is_empty() {
             self.start_rebalance_timer(context, id);
         } else {
             context.timers.cancel(&self.rebalance_timer(id));

@@ -7,8 +7,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use coordinator_state::Cluster;
 
-use super::state::{Change, Classic, Current, GroupEpoch, Member, TargetEpoch};
-use super::{ConsumerGroup, Origin, embedded, journal};
+use super::state::{
+    Change, ClassicProtocolState, CurrentAssignment, GroupEpoch, Member, TargetEpoch,
+};
+use super::{ConsumerGroup, RollbackState, embedded, journal};
 use crate::config::Config;
 use crate::context::Context;
 use crate::group::{CONSUMER, Group, State};
@@ -35,7 +37,7 @@ impl ConsumerGroup {
         config: &Config,
         cluster: &dyn Cluster,
     ) -> Result<Self, GroupError> {
-        let mut group = Self::new(id.clone(), Origin::New);
+        let mut group = Self::new(id.clone(), RollbackState::New);
         let mut initial = GroupEpoch { epoch: group.state.epoch(), metadata_hash: 0 };
         if classic.is_some() {
             group.append(records::group_tombstone(id));
@@ -44,7 +46,7 @@ impl ConsumerGroup {
             check_upgrade(classic, config)?;
             let epoch = classic.generation_id.max(initial.epoch);
             group.adopt_members(classic, cluster)?;
-            group.change(Change::TargetEpoch(Some(TargetEpoch { epoch, timestamp_ms: 0 })));
+            group.apply_change(Change::TargetEpoch(Some(TargetEpoch { epoch, timestamp_ms: 0 })));
             // If the classic group is not fully assigned, store a wrong metadata hash on purpose.
             // The mismatch forces a new target assignment, which completes the interrupted
             // rebalance.
@@ -53,7 +55,7 @@ impl ConsumerGroup {
                 if group.is_fully_assigned(classic, cluster) { hash } else { !hash };
             initial = GroupEpoch { epoch, metadata_hash };
         }
-        group.change(Change::GroupEpoch(Some(initial)));
+        group.apply_change(Change::GroupEpoch(Some(initial)));
         Ok(group)
     }
 
@@ -75,9 +77,9 @@ impl ConsumerGroup {
         // have received their member ids, so they can simply rejoin.
         for member in classic.members.values().filter(|member| !member.is_new) {
             let subscription = (member.protocols.first())
-                .and_then(|protocol| embedded::subscription(&protocol.metadata, cluster))
+                .and_then(|protocol| embedded::decode_subscription(&protocol.metadata, cluster))
                 .ok_or(GroupError::CannotUpgrade("a member's subscription is malformed"))?;
-            let mut target = embedded::assignment(&member.assignment, assignor, cluster)?;
+            let mut target = embedded::decode_assignment(&member.assignment, assignor, cluster)?;
             target.retain(|partition| taken.insert(*partition));
             adopted.push((member, subscription, target));
         }
@@ -88,7 +90,12 @@ impl ConsumerGroup {
             // every assignment.
             let claimed = subscription.owned.iter().filter(|partition| taken.insert(**partition));
             let assigned = target.iter().chain(claimed).map(|it| (*it, epoch)).collect();
-            let current = Current { epoch, previous_epoch: epoch, assigned, ..Current::default() };
+            let current = CurrentAssignment {
+                epoch,
+                previous_epoch: epoch,
+                assigned,
+                ..CurrentAssignment::default()
+            };
             let converted = Member {
                 instance_id: member.group_instance_id.clone(),
                 rack_id: subscription.rack_id,
@@ -98,14 +105,14 @@ impl ConsumerGroup {
                 pattern: None,
                 rebalance_timeout_ms: member.rebalance_timeout_ms,
                 assignor: None,
-                classic: Some(Classic {
+                classic: Some(ClassicProtocolState {
                     session_timeout_ms: member.session_timeout_ms,
                     protocols: member.protocols.clone(),
                 }),
             };
-            self.change(Change::Member(member.id.clone(), Some(converted)));
-            self.change(Change::Target(member.id.clone(), Some(Arc::new(target))));
-            self.change(Change::Current(member.id.clone(), Some(Arc::new(current))));
+            self.apply_change(Change::Member(member.id.clone(), Some(converted)));
+            self.apply_change(Change::Target(member.id.clone(), Some(Arc::new(target))));
+            self.apply_change(Change::Current(member.id.clone(), Some(Arc::new(current))));
         }
         Ok(())
     }
@@ -132,7 +139,7 @@ impl ConsumerGroup {
         batch.push(records::group_metadata(&classic, &assignments));
         classic.leader = leader;
         // Downgrade only if all records fit into one batch. A larger group stays a consumer group.
-        if batch.iter().map(journal::size).sum::<usize>() <= config.write_bytes_max {
+        if batch.iter().map(journal::record_size).sum::<usize>() <= config.write_bytes_max {
             self.start_downgrade(classic, batch);
         }
     }
@@ -154,7 +161,7 @@ impl ConsumerGroup {
     fn to_classic(&self, context: &Context, cluster: &dyn Cluster) -> Option<Group> {
         let mut group = Group::new(self.id.clone(), context.wall_ms);
         for (id, member) in &self.state.members {
-            let (classic, current) = (member.classic.as_ref()?, self.state.current(id));
+            let (classic, current) = (member.classic.as_ref()?, self.state.current_assignment(id));
             let metadata = &classic.protocols.first()?.metadata;
             let converted = ClassicMember {
                 id: id.clone(),
@@ -172,7 +179,7 @@ impl ConsumerGroup {
             group.insert(converted, &CONSUMER.into());
             group.generation_id = group.generation_id.max(current.epoch);
         }
-        group.protocol_name = Some(group.vote()?);
+        group.protocol_name = Some(group.select_protocol()?);
         group.subscribed_topics = subscription::topics(&group);
         // Start the downgraded group with a rebalance, so that one member is told that it is the
         // group leader. In the classic protocol, only the leader watches for new partitions.
@@ -184,7 +191,7 @@ impl ConsumerGroup {
 fn check_upgrade(classic: &Group, config: &Config) -> Result<(), GroupError> {
     let reason = if !config.consumer.allows_upgrade {
         "group.consumer.migration.policy does not allow it"
-    } else if !classic.is_consumer_group() {
+    } else if !classic.has_consumer_protocol_type() {
         "its members are not consumers"
     } else if classic.members.len() > config.consumer.max_size {
         "it exceeds group.consumer.max.size"

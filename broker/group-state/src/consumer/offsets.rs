@@ -26,7 +26,7 @@ impl ConsumerGroup {
         cluster: &dyn Cluster,
     ) -> Result<Option<RejectedPartitions>, GroupError> {
         let (epoch, is_transactional) = (commit.generation_id, commit.producer_id().is_some());
-        if epoch < 0 && self.is_empty() || is_transactional && commit.names_no_member() {
+        if epoch < 0 && self.is_empty() || is_transactional && commit.has_no_member_identity() {
             return Ok(None);
         }
         let member = self.member(&commit.member_id, None)?;
@@ -34,9 +34,9 @@ impl ConsumerGroup {
         if knows_epochs && commit.api_version < MEMBER_EPOCH_VERSION {
             return Err(GroupError::UnsupportedVersion);
         }
-        let current = self.state.current(&commit.member_id);
+        let current = self.state.current_assignment(&commit.member_id);
         if epoch > current.epoch {
-            return Err(stale(knows_epochs));
+            return Err(stale_epoch_error(knows_epochs));
         }
         // An offset commit can race with the heartbeat that bumps the member epoch. Accept an older
         // epoch if the member has owned the committed partitions since that epoch (KIP-1251).
@@ -57,17 +57,20 @@ impl ConsumerGroup {
         // be narrower, because the group does not store the names of deleted topics.
         let revoked_epoch = self.deleted_topic_epochs.get(&commit.member_id);
         if revoked_epoch.is_some_and(|it| epoch <= *it) || current.has_deleted_topic(cluster) {
-            return Ok(Some(RejectedPartitions { partitions: unowned, error: lost(knows_epochs) }));
+            return Ok(Some(RejectedPartitions {
+                partitions: unowned,
+                error: abandon_commit_error(knows_epochs),
+            }));
         }
-        if epoch == current.epoch { Ok(None) } else { Err(stale(knows_epochs)) }
+        if epoch == current.epoch { Ok(None) } else { Err(stale_epoch_error(knows_epochs)) }
     }
 
     pub(crate) fn validate_fetch(&self, member_id: &Name, epoch: i32) -> Result<(), GroupError> {
         let member = self.member(member_id, None)?;
-        if epoch == self.state.current(member_id).epoch {
+        if epoch == self.state.current_assignment(member_id).epoch {
             Ok(())
         } else {
-            Err(stale(member.classic.is_none()))
+            Err(stale_epoch_error(member.classic.is_none()))
         }
     }
 
@@ -88,7 +91,7 @@ impl ConsumerGroup {
     }
 }
 
-fn stale(knows_epochs: bool) -> GroupError {
+fn stale_epoch_error(knows_epochs: bool) -> GroupError {
     if knows_epochs { GroupError::StaleMemberEpoch } else { GroupError::IllegalGeneration }
 }
 
@@ -98,6 +101,6 @@ fn stale(knows_epochs: bool) -> GroupError {
 /// commit and stay in the group. Otherwise it is ILLEGAL_GENERATION, which makes a classic member
 /// rejoin and aborts a transaction. STALE_MEMBER_EPOCH (librdkafka) and UNKNOWN_TOPIC_OR_PARTITION
 /// (Java) are unsuitable, because the client would retry in its next epoch and succeed.
-fn lost(knows_epochs: bool) -> GroupError {
+fn abandon_commit_error(knows_epochs: bool) -> GroupError {
     if knows_epochs { GroupError::UnknownMemberId } else { GroupError::IllegalGeneration }
 }

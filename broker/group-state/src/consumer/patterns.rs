@@ -3,9 +3,9 @@
 use coordinator_state::Cluster;
 
 use super::ConsumerGroup;
-use super::state::{Change, Resolved};
+use super::state::{Change, ResolvedPattern};
 use crate::context::Context;
-use crate::job::{Input, JobId};
+use crate::job::{JobId, JobInput};
 use crate::pattern::TopicSearch;
 use crate::{Name, TopicNames};
 
@@ -15,7 +15,7 @@ const REFRESH_INTERVAL_MIN_MS: i64 = 1_000;
 
 /// The state of the latest search for the topics that match a subscription regex.
 #[derive(Debug)]
-pub(super) struct Refresh {
+pub(super) struct PatternRefresh {
     running: Option<JobId>,
     started_ms: i64,
     metadata_version: u64,
@@ -40,10 +40,12 @@ impl ConsumerGroup {
             last.running.is_none() && now_ms - last.started_ms >= interval_ms
         });
         if is_due && context.can_start_job() {
-            let input = Input::Resolve { pattern: pattern.clone(), search: search.clone() };
+            let input = JobInput::Resolve { pattern: pattern.clone(), search: search.clone() };
             let running = Some(context.start_job(&self.id, input));
-            self.refreshes
-                .insert(pattern.clone(), Refresh { running, started_ms: now_ms, metadata_version });
+            self.refreshes.insert(
+                pattern.clone(),
+                PatternRefresh { running, started_ms: now_ms, metadata_version },
+            );
         }
     }
 
@@ -60,9 +62,9 @@ impl ConsumerGroup {
         let old = self.state.resolved.get(&pattern).map(|it| &it.topics);
         let Some(topics) = topics.filter(|new| is_expected && old != Some(new)) else { return };
         let affects_assignment = old.is_some() || !topics.is_empty();
-        self.change(Change::Pattern(
+        self.apply_change(Change::Pattern(
             pattern,
-            Some(Resolved { topics, timestamp_ms: context.wall_ms }),
+            Some(ResolvedPattern { topics, timestamp_ms: context.wall_ms }),
         ));
         if affects_assignment {
             self.bump_epoch(cluster);
@@ -77,7 +79,7 @@ impl ConsumerGroup {
         };
         self.refreshes.remove(&pattern);
         if self.state.resolved.contains_key(&pattern) {
-            self.change(Change::Pattern(pattern, None));
+            self.apply_change(Change::Pattern(pattern, None));
         }
     }
 }

@@ -6,7 +6,7 @@ use coordinator_state::Cluster;
 use mutants::Mutant;
 
 use super::ConsumerGroup;
-use super::state::{Change, Current, Owned, Progress};
+use super::state::{Change, CurrentAssignment, OwnedPartitions, ReconciliationState};
 use crate::{Name, PartitionId, Partitions};
 
 impl ConsumerGroup {
@@ -19,7 +19,7 @@ impl ConsumerGroup {
         reported: Option<&Partitions>,
         subscription_changed: bool,
     ) {
-        let current = self.state.current(id);
+        let current = self.state.current_assignment(id);
         let is_waiting = self.state.is_reconciled(id) || may_own_any(reported, &current.revoking);
         if is_waiting && !subscription_changed {
             return;
@@ -29,12 +29,13 @@ impl ConsumerGroup {
             self.state.owned.contains_key(partition)
                 && !mutants::active(Mutant::AssignBeforeRevocation)
         };
-        let next = step(&current, self.state.assignment_epoch(), &target, reported, is_taken);
+        let next =
+            next_assignment(&current, self.state.assignment_epoch(), &target, reported, is_taken);
         if next != *current {
             if current.has_deleted_topic(cluster) {
                 self.deleted_topic_epochs.insert(id.clone(), current.epoch);
             }
-            self.change(Change::Current(id.clone(), Some(next.into())));
+            self.apply_change(Change::Current(id.clone(), Some(next.into())));
         }
     }
 
@@ -44,7 +45,7 @@ impl ConsumerGroup {
         let member = &self.state.members[id];
         let matched = self.state.matched_topics(member);
         let mut subscribed = BTreeMap::new();
-        let mut target = Partitions::clone(&self.state.target(id));
+        let mut target = Partitions::clone(&self.state.target_assignment(id));
         target.retain(|(topic_id, _)| {
             *subscribed.entry(*topic_id).or_insert_with(|| {
                 cluster.topic_by_id(*topic_id).is_some_and(|topic| {
@@ -57,35 +58,50 @@ impl ConsumerGroup {
     }
 }
 
-fn may_own_any(reported: Option<&Partitions>, partitions: &Owned) -> bool {
+fn may_own_any(reported: Option<&Partitions>, partitions: &OwnedPartitions) -> bool {
     partitions.keys().any(|partition| reported.is_none_or(|it| it.contains(partition)))
 }
 
 /// Computes a member's next assignment. The member first revokes what is not in its target. Only
 /// then does it advance to the target's epoch and receive the partitions that are free.
-fn step(
-    current: &Current,
+fn next_assignment(
+    current: &CurrentAssignment,
     target_epoch: i32,
     target: &Partitions,
     reported: Option<&Partitions>,
     is_taken: impl Fn(&PartitionId) -> bool,
-) -> Current {
+) -> CurrentAssignment {
     let previous_epoch = current.epoch;
-    let (mut assigned, mut revoking): (Owned, Owned) =
+    let (mut assigned, mut revoking): (OwnedPartitions, OwnedPartitions) =
         current.assigned.iter().partition(|(partition, _)| target.contains(partition));
     if may_own_any(reported, &current.revoking) {
         revoking.extend(&current.revoking);
     }
     if may_own_any(reported, &revoking) {
-        let progress = Progress::Unrevoked;
-        return Current { epoch: current.epoch, previous_epoch, progress, assigned, revoking };
+        let progress = ReconciliationState::Unrevoked;
+        return CurrentAssignment {
+            epoch: current.epoch,
+            previous_epoch,
+            progress,
+            assigned,
+            revoking,
+        };
     }
     for partition in target {
         if !is_taken(partition) || current.revoking.contains_key(partition) {
             assigned.entry(*partition).or_insert(target_epoch);
         }
     }
-    let progress =
-        if assigned.len() < target.len() { Progress::Unreleased } else { Progress::Stable };
-    Current { epoch: target_epoch, previous_epoch, progress, assigned, revoking: Owned::new() }
+    let progress = if assigned.len() < target.len() {
+        ReconciliationState::Unreleased
+    } else {
+        ReconciliationState::Stable
+    };
+    CurrentAssignment {
+        epoch: target_epoch,
+        previous_epoch,
+        progress,
+        assigned,
+        revoking: OwnedPartitions::new(),
+    }
 }

@@ -23,9 +23,10 @@ use kafka::messages::{
 
 use super::ConsumerGroup;
 use super::state::{
-    Change, Classic, Current, GroupEpoch, Member, Owned, Progress, Resolved, TargetEpoch,
+    Change, ClassicProtocolState, CurrentAssignment, GroupEpoch, Member, OwnedPartitions,
+    ReconciliationState, ResolvedPattern, TargetEpoch,
 };
-use crate::records::{self, RecordError, name, read, string};
+use crate::records::{self, RecordError, read, to_name, to_wire_string};
 use crate::request::Protocol;
 use crate::{Name, Partitions, Record, by_topic};
 
@@ -42,7 +43,7 @@ impl ConsumerGroup {
             .chain(state.resolved.keys().map(|it| Change::Pattern(it.clone(), None)));
         let mut records: Vec<Record> = changes.map(|it| encode(&self.id, &it)).collect();
         // Also delete the partition metadata record, which Kafka 4.0 may have written.
-        let key = PartitionMetadataKey { group_id: string(&self.id) };
+        let key = PartitionMetadataKey { group_id: to_wire_string(&self.id) };
         records.push(record(&OffsetsKey::PartitionMetadata(key), None::<GroupValue>));
         records.push(encode(&self.id, &Change::GroupEpoch(None)));
         records
@@ -50,7 +51,7 @@ impl ConsumerGroup {
 }
 
 pub(super) fn encode(group_id: &Name, change: &Change) -> Record {
-    let group_id = string(group_id);
+    let group_id = to_wire_string(group_id);
     match change {
         Change::GroupEpoch(value) => record(
             &OffsetsKey::ConsumerGroup(GroupKey { group_id }),
@@ -64,24 +65,30 @@ pub(super) fn encode(group_id: &Name, change: &Change) -> Record {
             }),
         ),
         Change::Member(id, value) => record(
-            &OffsetsKey::MemberMetadata(MemberKey { group_id, member_id: string(id) }),
+            &OffsetsKey::MemberMetadata(MemberKey { group_id, member_id: to_wire_string(id) }),
             value.as_ref().map(member_value),
         ),
         Change::Target(id, value) => record(
-            &OffsetsKey::TargetAssignmentMember(TargetKey { group_id, member_id: string(id) }),
+            &OffsetsKey::TargetAssignmentMember(TargetKey {
+                group_id,
+                member_id: to_wire_string(id),
+            }),
             value.as_deref().map(target_value),
         ),
         Change::Current(id, value) => record(
-            &OffsetsKey::CurrentMemberAssignment(CurrentKey { group_id, member_id: string(id) }),
+            &OffsetsKey::CurrentMemberAssignment(CurrentKey {
+                group_id,
+                member_id: to_wire_string(id),
+            }),
             value.as_deref().map(current_value),
         ),
         Change::Pattern(pattern, value) => record(
             &OffsetsKey::RegularExpression(PatternKey {
                 group_id,
-                regular_expression: string(pattern),
+                regular_expression: to_wire_string(pattern),
             }),
             value.as_ref().map(|it| PatternValue {
-                topics: it.topics.iter().map(string).collect(),
+                topics: it.topics.iter().map(to_wire_string).collect(),
                 // Kafka stores a metadata log offset here. Janus does not, because such offsets are
                 // not comparable across a switch between ZooKeeper and Raft mode.
                 version: 0,
@@ -109,25 +116,28 @@ pub(crate) fn decode(
             };
             (key.group_id, Change::TargetEpoch(read(value)?.map(epoch)))
         }
-        OffsetsKey::MemberMetadata(key) => {
-            (key.group_id, Change::Member(name(&key.member_id), read(value)?.map(member)))
-        }
-        OffsetsKey::TargetAssignmentMember(key) => {
-            (key.group_id, Change::Target(name(&key.member_id), read(value)?.map(target)))
-        }
-        OffsetsKey::CurrentMemberAssignment(key) => {
-            (key.group_id, Change::Current(name(&key.member_id), read(value)?.map(current)))
-        }
+        OffsetsKey::MemberMetadata(key) => (
+            key.group_id,
+            Change::Member(to_name(&key.member_id), read(value)?.map(member_from_value)),
+        ),
+        OffsetsKey::TargetAssignmentMember(key) => (
+            key.group_id,
+            Change::Target(to_name(&key.member_id), read(value)?.map(target_from_value)),
+        ),
+        OffsetsKey::CurrentMemberAssignment(key) => (
+            key.group_id,
+            Change::Current(to_name(&key.member_id), read(value)?.map(current_from_value)),
+        ),
         OffsetsKey::RegularExpression(key) => {
-            let resolved = read(value)?.map(|it: PatternValue| Resolved {
-                topics: Arc::new(it.topics.iter().map(name).collect()),
+            let resolved = read(value)?.map(|it: PatternValue| ResolvedPattern {
+                topics: Arc::new(it.topics.iter().map(to_name).collect()),
                 timestamp_ms: it.timestamp,
             });
-            (key.group_id, Change::Pattern(name(&key.regular_expression), resolved))
+            (key.group_id, Change::Pattern(to_name(&key.regular_expression), resolved))
         }
         _ => return Ok(None),
     };
-    Ok(Some((name(&group_id), change)))
+    Ok(Some((to_name(&group_id), change)))
 }
 
 fn record(key: &OffsetsKey, value: Option<impl kafka::Data>) -> Record {
@@ -138,17 +148,21 @@ fn record(key: &OffsetsKey, value: Option<impl kafka::Data>) -> Record {
 }
 
 fn member_value(member: &Member) -> MemberValue {
-    let protocol =
-        |it: &Protocol| ClassicProtocol { name: string(&it.name), metadata: it.metadata.clone() };
+    let protocol = |it: &Protocol| ClassicProtocol {
+        name: to_wire_string(&it.name),
+        metadata: it.metadata.clone(),
+    };
     MemberValue {
-        instance_id: member.instance_id.as_ref().map(string),
-        rack_id: member.rack_id.as_ref().map(string),
-        client_id: string(&member.client_id),
-        client_host: string(&member.client_host),
-        subscribed_topic_names: member.topics.iter().map(string).collect(),
-        subscribed_topic_regex: Some(member.pattern.as_ref().map(string).unwrap_or_default()),
+        instance_id: member.instance_id.as_ref().map(to_wire_string),
+        rack_id: member.rack_id.as_ref().map(to_wire_string),
+        client_id: to_wire_string(&member.client_id),
+        client_host: to_wire_string(&member.client_host),
+        subscribed_topic_names: member.topics.iter().map(to_wire_string).collect(),
+        subscribed_topic_regex: Some(
+            member.pattern.as_ref().map(to_wire_string).unwrap_or_default(),
+        ),
         rebalance_timeout_ms: member.rebalance_timeout_ms,
-        server_assignor: member.assignor.as_ref().map(string),
+        server_assignor: member.assignor.as_ref().map(to_wire_string),
         classic_member_metadata: member.classic.as_ref().map(|classic| ClassicMemberMetadata {
             session_timeout_ms: classic.session_timeout_ms,
             supported_protocols: classic.protocols.iter().map(protocol).collect(),
@@ -156,23 +170,23 @@ fn member_value(member: &Member) -> MemberValue {
     }
 }
 
-fn member(value: MemberValue) -> Member {
+fn member_from_value(value: MemberValue) -> Member {
     // Copy the metadata, because a slice would keep the whole record batch in memory.
     let protocol = |it: &ClassicProtocol| Protocol {
-        name: name(&it.name),
+        name: to_name(&it.name),
         metadata: Bytes::copy_from_slice(&it.metadata),
     };
     let classic = value.classic_member_metadata.filter(|it| !it.supported_protocols.is_empty());
     Member {
-        instance_id: value.instance_id.as_ref().map(name),
-        rack_id: value.rack_id.as_ref().map(name),
-        client_id: name(&value.client_id),
-        client_host: name(&value.client_host),
-        topics: Arc::new(value.subscribed_topic_names.iter().map(name).collect()),
-        pattern: value.subscribed_topic_regex.as_ref().filter(|it| !it.is_empty()).map(name),
+        instance_id: value.instance_id.as_ref().map(to_name),
+        rack_id: value.rack_id.as_ref().map(to_name),
+        client_id: to_name(&value.client_id),
+        client_host: to_name(&value.client_host),
+        topics: Arc::new(value.subscribed_topic_names.iter().map(to_name).collect()),
+        pattern: value.subscribed_topic_regex.as_ref().filter(|it| !it.is_empty()).map(to_name),
         rebalance_timeout_ms: value.rebalance_timeout_ms,
-        assignor: value.server_assignor.as_ref().map(name),
-        classic: classic.map(|it| Classic {
+        assignor: value.server_assignor.as_ref().map(to_name),
+        classic: classic.map(|it| ClassicProtocolState {
             session_timeout_ms: it.session_timeout_ms,
             protocols: it.supported_protocols.iter().map(protocol).collect(),
         }),
@@ -185,15 +199,15 @@ fn target_value(target: &Partitions) -> TargetValue {
     TargetValue { topic_partitions: topics.collect() }
 }
 
-fn target(value: TargetValue) -> Arc<Partitions> {
+fn target_from_value(value: TargetValue) -> Arc<Partitions> {
     let topics = value.topic_partitions.iter();
     Arc::new(
         topics.flat_map(|it| it.partitions.iter().map(|index| (it.topic_id, *index))).collect(),
     )
 }
 
-fn current_value(current: &Current) -> CurrentValue {
-    let topics = |owned: &Owned| {
+fn current_value(current: &CurrentAssignment) -> CurrentValue {
+    let topics = |owned: &OwnedPartitions| {
         let topics = by_topic(owned.keys()).map(|(topic_id, partitions)| {
             let epochs = partitions.iter().map(|index| owned[&(topic_id, *index)]).collect();
             TopicPartitions { topic_id, partitions, assignment_epochs: Some(epochs) }
@@ -209,7 +223,7 @@ fn current_value(current: &Current) -> CurrentValue {
     }
 }
 
-fn current(value: CurrentValue) -> Arc<Current> {
+fn current_from_value(value: CurrentValue) -> Arc<CurrentAssignment> {
     let owned = |topics: &[TopicPartitions]| {
         let partitions = topics.iter().flat_map(|topic| {
             // Kafka before 4.3 stores no assignment epochs, so fall back to the member epoch.
@@ -219,15 +233,15 @@ fn current(value: CurrentValue) -> Arc<Current> {
         });
         partitions.collect()
     };
-    Arc::new(Current {
+    Arc::new(CurrentAssignment {
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,
         progress: match value.state {
-            0 => Progress::Stable,
-            2 => Progress::Unreleased,
+            0 => ReconciliationState::Stable,
+            2 => ReconciliationState::Unreleased,
             // Treat state 1 and any unknown state as `Unrevoked` (revocation pending), so that the
             // member keeps its partitions until it reports which ones it owns.
-            _ => Progress::Unrevoked,
+            _ => ReconciliationState::Unrevoked,
         },
         assigned: owned(&value.assigned_partitions),
         revoking: owned(&value.partitions_pending_revocation),

@@ -25,8 +25,8 @@ pub(crate) enum Change {
     TargetEpoch(Option<TargetEpoch>),
     Member(Name, Option<Member>),
     Target(Name, Option<Arc<Partitions>>),
-    Current(Name, Option<Arc<Current>>),
-    Pattern(Name, Option<Resolved>),
+    Current(Name, Option<Arc<CurrentAssignment>>),
+    Pattern(Name, Option<ResolvedPattern>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -55,33 +55,33 @@ pub(crate) struct Member {
     pub(super) rebalance_timeout_ms: i32,
     pub(super) assignor: Option<Name>,
     /// Set if the member uses the classic protocol.
-    pub(super) classic: Option<Classic>,
+    pub(super) classic: Option<ClassicProtocolState>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Classic {
+pub(super) struct ClassicProtocolState {
     pub(super) session_timeout_ms: i32,
     /// The protocols that the member supports. Never empty; the member uses the first one.
     pub(super) protocols: Vec<Protocol>,
 }
 
 /// Partitions, each with the member epoch at which it was assigned (KIP-1251).
-pub(super) type Owned = BTreeMap<PartitionId, i32>;
+pub(super) type OwnedPartitions = BTreeMap<PartitionId, i32>;
 
 /// A member's epoch and current assignment.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Current {
+pub(crate) struct CurrentAssignment {
     pub(super) epoch: i32,
     pub(super) previous_epoch: i32,
-    pub(super) progress: Progress,
-    pub(super) assigned: Owned,
+    pub(super) progress: ReconciliationState,
+    pub(super) assigned: OwnedPartitions,
     /// Partitions that the member was told to revoke and may still be reading.
-    pub(super) revoking: Owned,
+    pub(super) revoking: OwnedPartitions,
 }
 
 /// The reconciliation state of a member. The numeric values are stored in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Progress {
+pub(super) enum ReconciliationState {
     /// The member owns the whole target assignment of its epoch.
     #[default]
     Stable = 0,
@@ -91,9 +91,8 @@ pub(super) enum Progress {
     Unreleased = 2,
 }
 
-/// The topics that match a regular expression.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Resolved {
+pub(crate) struct ResolvedPattern {
     pub(super) topics: TopicNames,
     pub(super) timestamp_ms: i64,
 }
@@ -105,15 +104,15 @@ pub(crate) struct GroupState {
     pub(super) target_epoch: Option<TargetEpoch>,
     pub(super) members: BTreeMap<Name, Member>,
     pub(super) targets: BTreeMap<Name, Arc<Partitions>>,
-    pub(super) currents: BTreeMap<Name, Arc<Current>>,
-    pub(super) resolved: BTreeMap<Name, Resolved>,
+    pub(super) currents: BTreeMap<Name, Arc<CurrentAssignment>>,
+    pub(super) resolved: BTreeMap<Name, ResolvedPattern>,
 
     /// Reference counts of the topics that members subscribe to, by name or by regular expression.
-    pub(super) topics: Counts<Name>,
-    pub(super) patterns: Counts<Name>,
-    pub(super) assignors: Counts<Name>,
+    pub(super) topics: RefCounts<Name>,
+    pub(super) patterns: RefCounts<Name>,
+    pub(super) assignors: RefCounts<Name>,
     /// Reference counts of the partitions that members own or are still revoking.
-    pub(super) owned: Counts<PartitionId>,
+    pub(super) owned: RefCounts<PartitionId>,
     pub(super) classic_members: usize,
     /// Pairs of instance id and member id, for the static members.
     instances: BTreeSet<(Name, Name)>,
@@ -133,7 +132,7 @@ impl Change {
     }
 }
 
-impl Current {
+impl CurrentAssignment {
     pub(super) fn partitions(&self) -> impl Iterator<Item = &PartitionId> {
         self.assigned.keys().chain(self.revoking.keys())
     }
@@ -155,18 +154,18 @@ impl GroupState {
                 Change::Member(id, old)
             }
             Change::Target(id, new) => {
-                let old = set(&mut self.targets, &id, new);
+                let old = set_or_remove(&mut self.targets, &id, new);
                 Change::Target(id, old)
             }
             Change::Current(id, new) => {
                 self.owned.add(new.iter().flat_map(|it| it.partitions()));
-                let old = set(&mut self.currents, &id, new);
+                let old = set_or_remove(&mut self.currents, &id, new);
                 self.owned.remove(old.iter().flat_map(|it| it.partitions()));
                 Change::Current(id, old)
             }
             Change::Pattern(pattern, new) => {
                 self.topics.add(new.iter().flat_map(|it| it.topics.iter()));
-                let old = set(&mut self.resolved, &pattern, new);
+                let old = set_or_remove(&mut self.resolved, &pattern, new);
                 self.topics.remove(old.iter().flat_map(|it| it.topics.iter()));
                 Change::Pattern(pattern, old)
             }
@@ -203,11 +202,11 @@ impl GroupState {
         self.target_epoch.map_or(INITIAL_EPOCH, |it| it.epoch)
     }
 
-    pub(super) fn current(&self, member_id: &str) -> Arc<Current> {
+    pub(super) fn current_assignment(&self, member_id: &str) -> Arc<CurrentAssignment> {
         self.currents.get(member_id).cloned().unwrap_or_default()
     }
 
-    pub(super) fn target(&self, member_id: &str) -> Arc<Partitions> {
+    pub(super) fn target_assignment(&self, member_id: &str) -> Arc<Partitions> {
         self.targets.get(member_id).cloned().unwrap_or_default()
     }
 
@@ -223,8 +222,8 @@ impl GroupState {
     }
 
     pub(super) fn is_reconciled(&self, member_id: &str) -> bool {
-        let current = self.current(member_id);
-        current.progress == Progress::Stable && current.epoch == self.assignment_epoch()
+        let current = self.current_assignment(member_id);
+        current.progress == ReconciliationState::Stable && current.epoch == self.assignment_epoch()
     }
 
     /// Whether the target assignment is up to date and every member has reconciled to it.
@@ -234,7 +233,7 @@ impl GroupState {
     }
 }
 
-fn set<V>(map: &mut BTreeMap<Name, V>, key: &Name, value: Option<V>) -> Option<V> {
+fn set_or_remove<V>(map: &mut BTreeMap<Name, V>, key: &Name, value: Option<V>) -> Option<V> {
     match value {
         Some(value) => map.insert(key.clone(), value),
         None => map.remove(key),
@@ -243,9 +242,9 @@ fn set<V>(map: &mut BTreeMap<Name, V>, key: &Name, value: Option<V>) -> Option<V
 
 /// A multiset: a reference count for each key.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Counts<K>(BTreeMap<K, usize>);
+pub(super) struct RefCounts<K>(BTreeMap<K, usize>);
 
-impl<K: Ord + Clone + 'static> Counts<K> {
+impl<K: Ord + Clone + 'static> RefCounts<K> {
     fn add<'a>(&mut self, keys: impl Iterator<Item = &'a K>) {
         for key in keys {
             *self.0.entry(key.clone()).or_default() += 1;
@@ -264,7 +263,7 @@ impl<K: Ord + Clone + 'static> Counts<K> {
     }
 }
 
-impl<K> std::ops::Deref for Counts<K> {
+impl<K> std::ops::Deref for RefCounts<K> {
     type Target = BTreeMap<K, usize>;
 
     fn deref(&self) -> &Self::Target {

@@ -9,7 +9,7 @@ use super::state::{Change, GroupEpoch, TargetEpoch};
 use crate::assignor::{Assignor, GroupSpec, MemberSpec};
 use crate::config::{ASSIGNMENT_INTERVAL, Config};
 use crate::context::Context;
-use crate::job::{Input, JobResult, Output};
+use crate::job::{JobInput, JobOutput, JobResult};
 use crate::{Name, Partitions};
 
 impl ConsumerGroup {
@@ -22,7 +22,7 @@ impl ConsumerGroup {
     pub(super) fn bump_epoch(&mut self, cluster: &dyn Cluster) {
         let epoch = self.state.epoch().max(self.state.assignment_epoch()).saturating_add(1);
         let metadata_hash = self.metadata_hash(cluster);
-        self.change(Change::GroupEpoch(Some(GroupEpoch { epoch, metadata_hash })));
+        self.apply_change(Change::GroupEpoch(Some(GroupEpoch { epoch, metadata_hash })));
     }
 
     fn subscribed_topics(&self, cluster: &dyn Cluster) -> impl Iterator<Item = Topic> {
@@ -65,11 +65,11 @@ impl ConsumerGroup {
             return;
         }
         let (assignor, spec) = (self.assignor(&context.config), self.spec(cluster));
-        if spec.size() <= config.inline_assignment_max {
+        if spec.work_estimate() <= config.inline_assignment_max {
             self.set_target(context, epoch, assignor.assign(&spec));
         } else {
             self.assigning =
-                Some(context.start_job(&self.id, Input::Assign { epoch, assignor, spec }));
+                Some(context.start_job(&self.id, JobInput::Assign { epoch, assignor, spec }));
         }
     }
 
@@ -79,7 +79,7 @@ impl ConsumerGroup {
             instance_id: member.instance_id.clone(),
             named_topics: member.topics.clone(),
             matched_topics: self.state.matched_topics(member).cloned().unwrap_or_default(),
-            target: self.state.target(id),
+            target: self.state.target_assignment(id),
         });
         GroupSpec { topics: self.subscribed_topics(cluster).collect(), members: members.collect() }
     }
@@ -89,10 +89,10 @@ impl ConsumerGroup {
         for (id, target) in targets {
             let is_unchanged = self.state.targets.get(&id).is_some_and(|old| **old == target);
             if !is_unchanged && self.state.members.contains_key(&id) {
-                self.change(Change::Target(id, Some(target.into())));
+                self.apply_change(Change::Target(id, Some(target.into())));
             }
         }
-        self.change(Change::TargetEpoch(Some(TargetEpoch {
+        self.apply_change(Change::TargetEpoch(Some(TargetEpoch {
             epoch,
             timestamp_ms: context.wall_ms,
         })));
@@ -108,12 +108,12 @@ impl ConsumerGroup {
         match result.output {
             // Accept an assignment even if it was computed for an older group epoch, so that a
             // group that keeps changing still makes progress.
-            Output::Assigned { epoch, targets } => {
+            JobOutput::Assigned { epoch, targets } => {
                 if self.assigning.take_if(|id| *id == result.id).is_some() && !self.is_empty() {
                     self.set_target(context, epoch, targets);
                 }
             }
-            Output::Resolved { pattern, topics } => {
+            JobOutput::Resolved { pattern, topics } => {
                 self.pattern_resolved(context, cluster, result.id, pattern, topics);
             }
         }

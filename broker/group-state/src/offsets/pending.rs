@@ -8,7 +8,7 @@ use crate::WriteId;
 
 /// One transactional offset commit. The commits for a partition are kept in log order.
 #[derive(Debug)]
-pub(super) struct Pending {
+pub(super) struct PendingCommit {
     write: WriteId,
     producer_id: i64,
     /// The offset to commit; `None` once a later record for the same partition has superseded it.
@@ -28,7 +28,7 @@ impl Offsets {
         key: &OffsetKey,
         value: CommittedOffset,
     ) {
-        self.pending.entry(key).or_default().push(Pending {
+        self.pending.entry(key).or_default().push(PendingCommit {
             write,
             producer_id,
             value: Some(value),
@@ -39,7 +39,7 @@ impl Offsets {
     /// marker commits or aborts it. Drops that transaction's earlier commits for the partition.
     pub(crate) fn confirm_pending(&mut self, write: WriteId, producer_id: i64, key: &OffsetKey) {
         self.update_pending(key, |records| {
-            let is_own = |it: &Pending| it.producer_id == producer_id && it.write <= write;
+            let is_own = |it: &PendingCommit| it.producer_id == producer_id && it.write <= write;
             let last = records.iter().rposition(is_own).unwrap_or(0);
             records.extract_if(..last, |it| is_own(it)).for_each(drop);
         });
@@ -52,7 +52,8 @@ impl Offsets {
         for key in self.transactions.remove(&producer_id).unwrap_or_default() {
             let mut committed = None;
             self.update_pending(&key, |records| {
-                let is_own = |it: &Pending| it.producer_id == producer_id && it.write <= write;
+                let is_own =
+                    |it: &PendingCommit| it.producer_id == producer_id && it.write <= write;
                 let Some(index) = records.iter().position(is_own) else { return };
                 committed = records.remove(index).value.filter(|_| commit);
                 if commit {
@@ -84,7 +85,7 @@ impl Offsets {
         self.update_pending(key, |records| records.retain(|it| it.write != write));
     }
 
-    fn update_pending(&mut self, key: &OffsetKey, update: impl FnOnce(&mut Vec<Pending>)) {
+    fn update_pending(&mut self, key: &OffsetKey, update: impl FnOnce(&mut Vec<PendingCommit>)) {
         let Some(mut records) = self.pending.remove(key) else { return };
         update(&mut records);
         if !records.is_empty() {

@@ -3,14 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use ::coordinator_state::{Batch, FixedCluster, Replayed, Topic};
+use ::coordinator_state::{BatchKind, FixedCluster, ReplayedRecord, Topic};
 use bytes::Bytes;
 use uuid::Uuid;
 
 use super::Event;
 use crate::group::{Group, State};
 use crate::records::{self, Entry};
-use crate::reply::{JoinReply, Synced};
+use crate::reply::{JoinReply, SyncSuccess};
 use crate::request::*;
 use crate::timers::Timer;
 use crate::*;
@@ -22,7 +22,7 @@ pub(super) struct World {
     coordinator: Coordinator,
     log: Vec<Record>,
     in_flight: VecDeque<Write>,
-    waiting: BTreeMap<ReplyToken, Waiting>,
+    waiting: BTreeMap<ReplyToken, PendingRequest>,
     members: Vec<Member>,
     now_ms: i64,
     /// The offset of the wall clock from `now_ms`.
@@ -35,9 +35,8 @@ pub(super) struct World {
     tokens: u64,
 }
 
-/// A request that awaits its reply.
 #[derive(Clone, Debug)]
-struct Waiting {
+struct PendingRequest {
     group_id: Name,
     member_id: Name,
     /// The offset that the request commits. Every commit uses a unique offset.
@@ -54,7 +53,7 @@ struct Member {
 }
 
 fn config() -> Config {
-    Config { group_max_size: 3, offsets_retention_ms: 500_000, ..Config::kafka() }
+    Config { group_max_size: 3, offsets_retention_ms: 500_000, ..Config::kafka_defaults() }
 }
 
 fn group_id(number: u8) -> Name {
@@ -90,16 +89,16 @@ impl World {
             committed_in: BTreeMap::new(),
             tokens: 0,
         };
-        world.step_shard(|shard, moment| shard.loaded(moment));
+        world.step_shard(|shard, event_context| shard.on_loaded(event_context));
         world
     }
 
     /// Calls `step` on the coordinator at the current simulated time, and checks the replies and
     /// writes that it returns.
-    fn step_shard(&mut self, step: impl FnOnce(&mut Coordinator, &Moment<'_>) -> Effects) {
+    fn step_shard(&mut self, step: impl FnOnce(&mut Coordinator, &EventContext<'_>) -> Effects) {
         let cluster = self.cluster();
-        let moment = self.moment(&cluster);
-        let effects = step(&mut self.coordinator, &moment);
+        let event_context = self.event_context(&cluster);
+        let effects = step(&mut self.coordinator, &event_context);
         self.observe(effects);
     }
 
@@ -108,8 +107,8 @@ impl World {
         FixedCluster { topics, ..FixedCluster::default() }
     }
 
-    fn moment<'a>(&self, cluster: &'a FixedCluster) -> Moment<'a> {
-        Moment {
+    fn event_context<'a>(&self, cluster: &'a FixedCluster) -> EventContext<'a> {
+        EventContext {
             monotonic_ms: self.now_ms,
             wall_ms: self.now_ms + self.wall_offset_ms,
             leader_epoch: 0,
@@ -163,24 +162,24 @@ impl World {
             Event::TopicReplaced { is_notified } => {
                 self.topic_id = Uuid::from_u128(self.topic_id.as_u128() + 1);
                 if is_notified {
-                    self.step_shard(|shard, moment| shard.topics_deleted(moment));
+                    self.step_shard(|shard, event_context| shard.topics_deleted(event_context));
                 }
             }
             Event::SetClock { by_ms } => self.wall_offset_ms += by_ms,
             Event::Advance { by_ms } => self.advance(by_ms),
-            Event::Written { error } => self.write_one(error.map_or(Ok(()), Err)),
+            Event::Written { error } => self.complete_next_write(error.map_or(Ok(()), Err)),
             Event::Reload { appended } => self.reload(appended),
             Event::Member { choice, act } => {
                 let index = choice.checked_rem(self.members.len());
                 if let Some(member) = index.map(|index| self.members[index].clone()) {
-                    self.act(member, act);
+                    self.perform_action(member, act);
                 }
             }
         }
-        self.check();
+        self.check_invariants();
     }
 
-    fn act(&mut self, member: Member, act: super::Action) {
+    fn perform_action(&mut self, member: Member, act: super::Action) {
         let Member { group_id, member_id, instance_id, generation_id } = member.clone();
         let request = match act {
             super::Action::Rejoin { protocols } => return self.join(member, 9, protocols),
@@ -210,7 +209,7 @@ impl World {
         for act in [super::Action::Rejoin { protocols: 7 }, super::Action::Sync] {
             for member in self.members.clone() {
                 if member.group_id == *group_id {
-                    self.act(member, act.clone());
+                    self.perform_action(member, act.clone());
                 }
             }
             if matches!(act, super::Action::Rejoin { .. }) {
@@ -276,7 +275,7 @@ impl World {
             member_id: member_id.clone(),
             group_instance_id: instance_id,
             retention_time_ms: retention_ms,
-            batch: Batch::Plain,
+            batch: BatchKind::Plain,
             topics: partitions(partition, self.topic_id),
             api_version,
         };
@@ -297,33 +296,35 @@ impl World {
         self.tokens += 1;
         let token = ReplyToken(self.tokens);
         let (group_id, member_id) = (group_id.clone(), member_id.clone());
-        self.waiting.insert(token, Waiting { group_id, member_id, offset });
-        self.step_shard(|shard, moment| shard.handle(token, request, moment));
+        self.waiting.insert(token, PendingRequest { group_id, member_id, offset });
+        self.step_shard(|shard, event_context| shard.handle(token, request, event_context));
     }
 
     fn advance(&mut self, by_ms: i64) {
         let until_ms = self.now_ms + by_ms;
         while let Some(due_ms) = self.coordinator.next_timer_ms().filter(|due| *due <= until_ms) {
             self.now_ms = self.now_ms.max(due_ms);
-            self.step_shard(|shard, moment| shard.tick(moment));
-            self.check();
+            self.step_shard(|shard, event_context| shard.tick(event_context));
+            self.check_invariants();
         }
         self.now_ms = until_ms;
     }
 
-    fn write_one(&mut self, result: Result<(), WriteError>) {
+    fn complete_next_write(&mut self, result: Result<(), WriteError>) {
         let Some(write) = self.in_flight.pop_front() else { return };
         if result.is_ok() {
             self.log.extend(write.records);
         }
-        self.step_shard(|shard, moment| shard.written(write.id, result, moment));
+        self.step_shard(|shard, event_context| {
+            shard.on_write_completed(write.id, result, event_context)
+        });
     }
 
     /// Completes all writes in flight successfully.
-    pub(super) fn write_all(&mut self) {
+    pub(super) fn complete_all_writes(&mut self) {
         while !self.in_flight.is_empty() {
-            self.write_one(Ok(()));
-            self.check();
+            self.complete_next_write(Ok(()));
+            self.check_invariants();
         }
     }
 
@@ -344,10 +345,10 @@ impl World {
         let mut loaded = Coordinator::new(config());
         for record in &self.log {
             loaded
-                .replay(Replayed::plain(0, &record.key, record.value.as_ref()))
+                .replay(ReplayedRecord::non_transactional(0, &record.key, record.value.as_ref()))
                 .expect("what was written is read");
         }
-        let effects = loaded.loaded(&self.moment(&self.cluster()));
+        let effects = loaded.on_loaded(&self.event_context(&self.cluster()));
         (loaded, effects)
     }
 
@@ -362,22 +363,23 @@ impl World {
                     generations.entry(group_id.clone()).or_default().insert(joined.generation_id);
                     let is_listed = joined.members.iter().any(|it| it.member_id == member_id);
                     assert!(joined.members.is_empty() || is_listed, "a leader is a member");
-                    self.learn(group_id, &member_id, joined.generation_id);
+                    self.track_member(group_id, &member_id, joined.generation_id);
                 }
                 Reply::Join(JoinReply { member_id, result: Err(GroupError::MemberIdRequired) }) => {
-                    self.learn(group_id, &member_id, -1);
+                    self.track_member(group_id, &member_id, -1);
                 }
                 Reply::Join(JoinReply { result: Err(error), .. })
                 | Reply::Sync(Err(error))
                 | Reply::Heartbeat(Err(error)) => {
                     if matches!(error, GroupError::UnknownMemberId | GroupError::FencedInstanceId) {
-                        self.forget(group_id, &waiting.member_id);
+                        self.untrack_member(group_id, &waiting.member_id);
                     }
                 }
                 Reply::Sync(Ok(synced)) => self.check_synced(&waiting, &synced),
                 Reply::CommitOffsets(topics) => {
                     for partition in topics.iter().flat_map(|topic| &topic.partitions) {
-                        let mut logged = self.logged(group_id, partition.partition).into_iter();
+                        let mut logged =
+                            self.logged_offsets(group_id, partition.partition).into_iter();
                         let is_logged = logged.any(|offset| Some(offset) == waiting.offset);
                         assert!(
                             partition.result.is_err() || is_logged,
@@ -388,7 +390,7 @@ impl World {
                 Reply::FetchOffsets(Ok(topics)) => {
                     for topic in &topics {
                         for found in topic.partitions.iter().filter(|it| it.offset != -1) {
-                            let logged = self.logged(group_id, found.partition);
+                            let logged = self.logged_offsets(group_id, found.partition);
                             assert!(
                                 logged.contains(&found.offset),
                                 "only written offsets are seen"
@@ -408,20 +410,20 @@ impl World {
         self.in_flight.extend(effects.writes);
     }
 
-    fn learn(&mut self, group_id: &Name, member_id: &Name, generation_id: i32) {
+    fn track_member(&mut self, group_id: &Name, member_id: &Name, generation_id: i32) {
         let member = self.coordinator.groups.get(group_id).and_then(|it| it.members.get(member_id));
         let instance_id = member.and_then(|member| member.group_instance_id.clone());
-        self.forget(group_id, member_id);
+        self.untrack_member(group_id, member_id);
         let (group_id, member_id) = (group_id.clone(), member_id.clone());
         self.members.push(Member { group_id, member_id, instance_id, generation_id });
     }
 
-    fn forget(&mut self, group_id: &Name, member_id: &Name) {
+    fn untrack_member(&mut self, group_id: &Name, member_id: &Name) {
         self.members.retain(|it| (&it.group_id, &it.member_id) != (group_id, member_id));
     }
 
     /// Checks that the assignment that a member received is in the log for that member.
-    fn check_synced(&self, waiting: &Waiting, synced: &Synced) {
+    fn check_synced(&self, waiting: &PendingRequest, synced: &SyncSuccess) {
         let is_logged = self.log.iter().any(|record| match decoded(record) {
             Entry::Group(id, Some(group)) => {
                 id == waiting.group_id
@@ -436,7 +438,7 @@ impl World {
     }
 
     /// All offsets that were ever written to the log for a partition of the topic.
-    fn logged(&self, group_id: &Name, partition: i32) -> Vec<i64> {
+    fn logged_offsets(&self, group_id: &Name, partition: i32) -> Vec<i64> {
         let found = self.log.iter().filter_map(|record| match decoded(record) {
             Entry::Offset(key, Some(value)) => {
                 (key.group_id == *group_id && key.partition == partition).then_some(value.offset)
@@ -447,11 +449,11 @@ impl World {
     }
 
     /// Asserts the invariants that hold after every event.
-    pub(super) fn check(&self) {
+    pub(super) fn check_invariants(&self) {
         let timers = &self.coordinator.context.timers;
         assert!(timers.is_armed(&Timer::OffsetExpiry));
         for group in self.coordinator.groups.values() {
-            group.check();
+            group.check_invariants();
             let is_assigning =
                 self.coordinator.context.is_assigning(&group.id, group.generation_id);
             assert!(!group.is_assigning || is_assigning, "an assignment has an end");
@@ -486,10 +488,10 @@ impl World {
             let reloaded = loaded.groups.get(&group.id).expect("a group in memory is in the log");
             // Skip a rebalancing group, because part of its state is not written yet.
             if matches!(group.state, State::Stable | State::Empty) {
-                assert_eq!(durable(group), durable(reloaded));
+                assert_eq!(persisted_fields(group), persisted_fields(reloaded));
             }
-            let offsets: Vec<_> = self.coordinator.offsets.committed_of(&group.id).collect();
-            let reloaded_offsets: Vec<_> = loaded.offsets.committed_of(&group.id).collect();
+            let offsets: Vec<_> = self.coordinator.offsets.committed_by_group(&group.id).collect();
+            let reloaded_offsets: Vec<_> = loaded.offsets.committed_by_group(&group.id).collect();
             assert_eq!(offsets, reloaded_offsets);
         }
         assert_eq!(self.coordinator.offsets.count(), loaded.offsets.count());
@@ -497,7 +499,7 @@ impl World {
 }
 
 /// The fields of a group that are persisted in its `__consumer_offsets` record.
-fn durable(group: &Group) -> impl PartialEq + std::fmt::Debug {
+fn persisted_fields(group: &Group) -> impl PartialEq + std::fmt::Debug {
     let protocol_name = group.protocol_name.clone().unwrap_or_default();
     let members = group.members.values().map(|member| {
         (

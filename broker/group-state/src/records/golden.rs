@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use coordinator_state::{FixedCluster, Replayed};
+use coordinator_state::{FixedCluster, ReplayedRecord};
 use uuid::Uuid;
 
 use crate::group::State;
 use crate::offsets::{CommittedOffset, OffsetKey};
 use crate::records::{self, Entry};
-use crate::{Config, Coordinator, Moment, Name, Record, Shard};
+use crate::{Config, Coordinator, EventContext, Name, Record, Shard};
 
 const OFFSET_KEY: &str = "0001000567726f75700005746f70696300000007";
 const GROUP_KEY: &str = "0002000567726f7570";
@@ -87,10 +87,12 @@ fn offsets_are_written_as_kafka_writes_them() {
 #[test]
 fn groups_of_every_version_are_read_and_written_as_kafka_writes_them() {
     for (version, value) in GROUP_VALUES.iter().enumerate() {
-        let mut shard = Coordinator::new(Config::kafka());
+        let mut shard = Coordinator::new(Config::kafka_defaults());
         let record = golden(GROUP_KEY, Some(value));
-        shard.replay(Replayed::plain(0, &record.key, record.value.as_ref())).unwrap();
-        shard.loaded(&Moment {
+        shard
+            .replay(ReplayedRecord::non_transactional(0, &record.key, record.value.as_ref()))
+            .unwrap();
+        shard.on_loaded(&EventContext {
             monotonic_ms: 0,
             wall_ms: 0,
             leader_epoch: 0,
@@ -118,15 +120,19 @@ fn groups_of_every_version_are_read_and_written_as_kafka_writes_them() {
 
 #[test]
 fn unknown_record_types_are_skipped_and_corrupt_records_are_errors() {
-    let mut shard = Coordinator::new(Config::kafka());
+    let mut shard = Coordinator::new(Config::kafka_defaults());
     // The keys of a share group's epoch record and of an unknown record type.
     for key in ["000b000567726f7570", "7fff"] {
-        assert_eq!(shard.replay(Replayed::plain(0, &bytes(key), Some(&bytes("0000")))), Ok(()));
+        assert_eq!(
+            shard.replay(ReplayedRecord::non_transactional(0, &bytes(key), Some(&bytes("0000")))),
+            Ok(())
+        );
     }
     for (key, value) in
         [("", "0000"), ("0001", "0000"), (GROUP_KEY, "0003"), (GROUP_KEY, "0009"), (OFFSET_KEY, "")]
     {
-        let replayed = shard.replay(Replayed::plain(0, &bytes(key), Some(&bytes(value))));
+        let replayed =
+            shard.replay(ReplayedRecord::non_transactional(0, &bytes(key), Some(&bytes(value))));
         assert!(replayed.is_err(), "{key} {value}");
     }
     assert!(shard.groups.is_empty());

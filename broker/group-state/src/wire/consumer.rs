@@ -8,7 +8,7 @@ use kafka::messages::consumer_group_heartbeat::{Assignment, ResponseTopicPartiti
 use kafka::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use uuid::Uuid;
 
-use super::{Client, code, name, string};
+use super::{Client, error_code_of, to_name, to_wire_string};
 use crate::pattern::TopicSearch;
 use crate::reply::{GroupError, MemberStatus};
 use crate::request::{ConsumerHeartbeat, JOIN_EPOCH};
@@ -32,24 +32,24 @@ pub fn consumer_heartbeat(
             .collect()
     });
     ConsumerHeartbeat {
-        group_id: name(&request.group_id),
+        group_id: to_name(&request.group_id),
         member_id: if needs_id {
             new_member_uuid().to_string().into()
         } else {
-            name(&request.member_id)
+            to_name(&request.member_id)
         },
         member_epoch: request.member_epoch,
-        instance_id: request.instance_id.as_ref().map(name),
-        rack_id: request.rack_id.as_ref().map(name),
+        instance_id: request.instance_id.as_ref().map(to_name),
+        rack_id: request.rack_id.as_ref().map(to_name),
         client_id: client.id.into(),
         client_host: client.host.into(),
         rebalance_timeout_ms: Some(request.rebalance_timeout_ms).filter(|ms| *ms != -1),
         topics: request
             .subscribed_topic_names
             .as_ref()
-            .map(|it| Arc::new(it.iter().map(name).collect())),
-        pattern: request.subscribed_topic_regex.as_ref().map(name),
-        assignor: request.server_assignor.as_ref().map(name),
+            .map(|it| Arc::new(it.iter().map(to_name).collect())),
+        pattern: request.subscribed_topic_regex.as_ref().map(to_name),
+        assignor: request.server_assignor.as_ref().map(to_name),
         owned,
         search,
     }
@@ -60,7 +60,7 @@ pub fn consumer_heartbeat_response(
 ) -> ConsumerGroupHeartbeatResponse {
     match reply {
         Ok(status) => ConsumerGroupHeartbeatResponse {
-            member_id: Some(string(&status.member_id)),
+            member_id: Some(to_wire_string(&status.member_id)),
             member_epoch: status.member_epoch,
             heartbeat_interval_ms: status.heartbeat_interval_ms,
             assignment: status.assignment.map(|assigned| Assignment {
@@ -71,7 +71,7 @@ pub fn consumer_heartbeat_response(
             ..Default::default()
         },
         Err(error) => ConsumerGroupHeartbeatResponse {
-            error_code: code(Err(error)),
+            error_code: error_code_of(Err(error)),
             error_message: Some(Str::from(error.to_string())),
             ..Default::default()
         },
@@ -84,8 +84,8 @@ pub fn described_consumer_group(
     result: Result<DescribedGroup, GroupError>,
 ) -> DescribedGroup {
     result.unwrap_or_else(|error| DescribedGroup {
-        group_id: string(group_id),
-        error_code: code(Err(error)),
+        group_id: to_wire_string(group_id),
+        error_code: error_code_of(Err(error)),
         error_message: Some(super::error_message(group_id, error)),
         ..Default::default()
     })

@@ -4,7 +4,7 @@
 //! name, and authorizes the client. Topics that `resolve` rejects are returned as complete response
 //! entries, and never reach the coordinator.
 
-use coordinator_state::{Batch, Topic};
+use coordinator_state::{BatchKind, Topic};
 use kafka::messages::offset_commit::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 use kafka::messages::offset_delete::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
 use kafka::messages::offset_fetch::{
@@ -18,7 +18,7 @@ use kafka::messages::{
 use kafka::{ErrorCode, Str};
 use uuid::Uuid;
 
-use super::{code, name, string};
+use super::{error_code_of, to_name, to_wire_string};
 use crate::reply::{FetchedOffset, GroupError, PartitionResult};
 use crate::request::{CommitOffsets, CommitPartition, DeleteOffsets, FetchOffsets};
 use crate::{Name, TopicPartitions};
@@ -60,14 +60,14 @@ pub fn commit_offsets(
         }
     }
     let commit = CommitOffsets {
-        group_id: name(&request.group_id),
+        group_id: to_name(&request.group_id),
         generation_id: request.generation_id_or_member_epoch,
-        member_id: name(&request.member_id),
-        group_instance_id: request.group_instance_id.as_ref().map(name),
+        member_id: to_name(&request.member_id),
+        group_instance_id: request.group_instance_id.as_ref().map(to_name),
         retention_time_ms: Some(request.retention_time_ms).filter(|ms| *ms != -1),
         topics,
         api_version,
-        batch: Batch::Plain,
+        batch: BatchKind::Plain,
     };
     (commit, rejected)
 }
@@ -80,14 +80,14 @@ pub fn commit_offsets_response(
     let mut topics = rejected;
     topics.extend(reply.iter().map(|topic| {
         OffsetCommitResponseTopic {
-            name: string(&topic.topic),
+            name: to_wire_string(&topic.topic),
             topic_id: topic.topic_id,
             partitions: topic
                 .partitions
                 .iter()
                 .map(|partition| OffsetCommitResponsePartition {
                     partition_index: partition.partition,
-                    error_code: code(partition.result),
+                    error_code: error_code_of(partition.result),
                 })
                 .collect(),
         }
@@ -112,7 +112,7 @@ pub fn fetch_offsets(
     mut resolve: impl FnMut(&Name, &str, Uuid) -> Result<Topic, ErrorCode>,
 ) -> Vec<FetchGroup> {
     let mut fetch = |group_id: &Str, member, topics: Option<Vec<(&Str, Uuid, &Vec<i32>)>>| {
-        let group_id = name(group_id);
+        let group_id = to_name(group_id);
         let mut rejected = Vec::new();
         let topics = topics.map(|topics| {
             let resolved = topics.into_iter().filter_map(|(topic, id, partitions)| {
@@ -149,8 +149,9 @@ pub fn fetch_offsets(
             topics.iter().map(|it| (&it.name, it.topic_id, &it.partition_indexes)).collect()
         });
         let is_member = group.member_id.is_some() || group.member_epoch >= 0;
-        let member = is_member
-            .then(|| (group.member_id.as_ref().map(name).unwrap_or_default(), group.member_epoch));
+        let member = is_member.then(|| {
+            (group.member_id.as_ref().map(to_name).unwrap_or_default(), group.member_epoch)
+        });
         fetch(&group.group_id, member, topics)
     });
     groups.collect()
@@ -162,16 +163,16 @@ pub fn fetch_offsets_group(
     group: FetchGroup,
     reply: &Result<Vec<TopicPartitions<FetchedOffset>>, GroupError>,
 ) -> OffsetFetchResponseGroup {
-    let group_id = string(&group.request.group_id);
+    let group_id = to_wire_string(&group.request.group_id);
     let topics = match reply {
         Err(error) => {
-            let error_code = code(Err(*error));
+            let error_code = error_code_of(Err(*error));
             return OffsetFetchResponseGroup { group_id, error_code, ..Default::default() };
         }
         Ok(topics) => topics,
     };
     let found = topics.iter().map(|topic| OffsetFetchResponseTopics {
-        name: string(&topic.topic),
+        name: to_wire_string(&topic.topic),
         topic_id: topic.topic_id,
         partitions: topic
             .partitions
@@ -263,7 +264,7 @@ pub fn delete_offsets(
             });
         }
     }
-    (DeleteOffsets { group_id: name(&request.group_id), topics }, rejected)
+    (DeleteOffsets { group_id: to_name(&request.group_id), topics }, rejected)
 }
 
 /// Builds the OffsetDelete response. It includes the rejected topics unless the whole request
@@ -274,20 +275,23 @@ pub fn delete_offsets_response(
 ) -> OffsetDeleteResponse {
     let found = match reply {
         Err(error) => {
-            return OffsetDeleteResponse { error_code: code(Err(*error)), ..Default::default() };
+            return OffsetDeleteResponse {
+                error_code: error_code_of(Err(*error)),
+                ..Default::default()
+            };
         }
         Ok(found) => found,
     };
     let mut topics = rejected;
     topics.extend(found.iter().map(|topic| {
         OffsetDeleteResponseTopic {
-            name: string(&topic.topic),
+            name: to_wire_string(&topic.topic),
             partitions: topic
                 .partitions
                 .iter()
                 .map(|partition| OffsetDeleteResponsePartition {
                     partition_index: partition.partition,
-                    error_code: code(partition.result),
+                    error_code: error_code_of(partition.result),
                 })
                 .collect(),
         }

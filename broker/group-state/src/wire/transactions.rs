@@ -1,13 +1,13 @@
 //! Converts TxnOffsetCommit requests for the coordinator, and builds their responses.
 
-use coordinator_state::{Batch, Topic};
+use coordinator_state::{BatchKind, Topic};
 use kafka::ErrorCode;
 use kafka::messages::txn_offset_commit::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 use kafka::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 
-use super::{name, string};
+use super::{to_name, to_wire_string};
 use crate::TopicPartitions;
 use crate::request::{CommitOffsets, CommitPartition};
 
@@ -28,17 +28,17 @@ pub fn txn_commit_offsets(
             leader_epoch: partition.committed_leader_epoch,
             metadata: partition.committed_metadata.as_deref().unwrap_or("").to_owned(),
         });
-        TopicPartitions { topic: name(&topic.name), topic_id, partitions: partitions.collect() }
+        TopicPartitions { topic: to_name(&topic.name), topic_id, partitions: partitions.collect() }
     });
     CommitOffsets {
-        group_id: name(&request.group_id),
+        group_id: to_name(&request.group_id),
         generation_id: request.generation_id,
-        member_id: name(&request.member_id),
-        group_instance_id: request.group_instance_id.as_ref().map(name),
+        member_id: to_name(&request.member_id),
+        group_instance_id: request.group_instance_id.as_ref().map(to_name),
         retention_time_ms: None,
         topics: topics.collect(),
         api_version,
-        batch: Batch::Plain,
+        batch: BatchKind::Plain,
     }
 }
 
@@ -58,7 +58,7 @@ pub fn txn_commit_offsets_response<P>(
         TxnOffsetCommitResponsePartition { partition_index, error_code: error.code() }
     };
     let topics = topics.iter().map(|topic| TxnOffsetCommitResponseTopic {
-        name: string(&topic.topic),
+        name: to_wire_string(&topic.topic),
         partitions: topic.partitions.iter().map(partition).collect(),
     });
     TxnOffsetCommitResponse { topics: topics.collect(), ..Default::default() }

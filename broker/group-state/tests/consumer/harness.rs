@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use coordinator_state::{Batch, FixedCluster, Replayed, Topic};
+use coordinator_state::{BatchKind, FixedCluster, ReplayedRecord, Topic};
 use group_state::reply::MemberStatus;
 use group_state::request::{CommitOffsets, ConsumerHeartbeat, FetchOffsets, ListGroups};
 use group_state::{
-    Config, Coordinator, Effects, GroupError, Job, Moment, Reply, ReplyToken, Request, Shard,
+    Config, Coordinator, Effects, EventContext, GroupError, Job, Reply, ReplyToken, Request, Shard,
     Write, WriteError,
 };
 use kafka::messages::consumer_group_describe::DescribedGroup;
@@ -30,11 +30,11 @@ impl Harness {
     /// Creates a coordinator whose cluster has one topic of four partitions. Rebalances and
     /// assignments are not delayed.
     pub(crate) fn new() -> Self {
-        Self::with(|_| {})
+        Self::with_config(|_| {})
     }
 
-    pub(crate) fn with(configure: impl FnOnce(&mut Config)) -> Self {
-        let mut config = Config { group_initial_rebalance_delay_ms: 0, ..Config::kafka() };
+    pub(crate) fn with_config(configure: impl FnOnce(&mut Config)) -> Self {
+        let mut config = Config { group_initial_rebalance_delay_ms: 0, ..Config::kafka_defaults() };
         config.consumer.assignment_interval_ms.default = 0;
         configure(&mut config);
         let topics = vec![Topic { name: TOPIC.into(), id: TOPIC_ID, partitions: 4 }];
@@ -50,18 +50,21 @@ impl Harness {
             requests: 0,
             responses: 0,
         };
-        harness.step(Shard::loaded);
+        harness.step(Shard::on_loaded);
         harness
     }
 
-    pub(crate) fn step(&mut self, step: impl FnOnce(&mut Coordinator, &Moment<'_>) -> Effects) {
-        let moment = Moment {
+    pub(crate) fn step(
+        &mut self,
+        step: impl FnOnce(&mut Coordinator, &EventContext<'_>) -> Effects,
+    ) {
+        let event_context = EventContext {
             monotonic_ms: self.now_ms,
             wall_ms: self.now_ms,
             leader_epoch: 0,
             cluster: &self.cluster,
         };
-        let effects = step(&mut self.shard, &moment);
+        let effects = step(&mut self.shard, &event_context);
         self.responses += effects.replies.len() as u64;
         self.replies.extend(effects.replies);
         self.in_flight.extend(effects.writes);
@@ -71,7 +74,7 @@ impl Harness {
     pub(crate) fn send(&mut self, request: Request) -> ReplyToken {
         self.requests += 1;
         let token = ReplyToken(self.requests);
-        self.step(|shard, moment| shard.handle(token, request, moment));
+        self.step(|shard, event_context| shard.handle(token, request, event_context));
         token
     }
 
@@ -85,7 +88,7 @@ impl Harness {
 
     pub(crate) fn finish_write(&mut self, result: Result<(), WriteError>) {
         let Some(write) = self.in_flight.pop_front() else { return };
-        self.step(|shard, moment| shard.written(write.id, result, moment));
+        self.step(|shard, event_context| shard.on_write_completed(write.id, result, event_context));
         self.log.extend(result.is_ok().then_some(write));
     }
 
@@ -97,7 +100,7 @@ impl Harness {
 
     pub(crate) fn run_jobs(&mut self) {
         for job in std::mem::take(&mut self.jobs) {
-            self.step(|shard, moment| shard.called(job.run(), moment));
+            self.step(|shard, event_context| shard.on_task_completed(job.run(), event_context));
         }
     }
 
@@ -111,22 +114,23 @@ impl Harness {
         let mut shard = Coordinator::new(self.config.clone());
         for write in &self.log {
             let producer_id = match write.batch {
-                Batch::Plain => None,
-                Batch::Transactional { producer_id, .. } => Some(producer_id),
-                Batch::Marker(marker) => {
+                BatchKind::Plain => None,
+                BatchKind::Transactional { producer_id, .. } => Some(producer_id),
+                BatchKind::Marker(marker) => {
                     shard.replay_marker(marker.producer_id, marker.commit);
                     continue;
                 }
             };
             for record in &write.records {
-                let plain = Replayed::plain(0, &record.key, record.value.as_ref());
-                shard.replay(Replayed { producer_id, ..plain }).unwrap();
+                let plain =
+                    ReplayedRecord::non_transactional(0, &record.key, record.value.as_ref());
+                shard.replay(ReplayedRecord { producer_id, ..plain }).unwrap();
             }
         }
         let replies = std::mem::replace(&mut self.shard, shard).unload();
         self.in_flight.clear();
         self.jobs.clear();
-        self.step(|shard, moment| Effects { replies, ..shard.loaded(moment) });
+        self.step(|shard, event_context| Effects { replies, ..shard.on_loaded(event_context) });
         assert_eq!(self.responses, self.requests, "every request gets one reply");
     }
 
@@ -144,7 +148,7 @@ impl Harness {
         self.log.retain(|write| !write.records.is_empty());
     }
 
-    pub(crate) fn status(
+    pub(crate) fn heartbeat_status(
         &mut self,
         request: ConsumerHeartbeat,
     ) -> Result<MemberStatus, GroupError> {
@@ -160,7 +164,7 @@ impl Harness {
         &mut self,
         request: ConsumerHeartbeat,
     ) -> Result<(i32, Vec<i32>), GroupError> {
-        let status = self.status(request)?;
+        let status = self.heartbeat_status(request)?;
         Ok((status.member_epoch, status.assignment.iter().flatten().map(|it| it.1).collect()))
     }
 

@@ -17,7 +17,7 @@ use super::requests::*;
 const CLIENTS: usize = 3;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-enum Kind {
+enum ClientKind {
     #[default]
     Classic,
     Dynamic,
@@ -34,7 +34,7 @@ enum Event {
     Revoke(usize),
     Restart {
         client: usize,
-        kind: Kind,
+        kind: ClientKind,
         leaves: bool,
     },
     Write {
@@ -53,7 +53,7 @@ enum Event {
 
 #[derive(Debug, Default)]
 struct Client {
-    kind: Kind,
+    kind: ClientKind,
     id: Name,
     instance_id: Option<Name>,
     epoch: i32,
@@ -70,16 +70,16 @@ impl Client {
     fn heartbeat(&self, epoch: i32) -> Request {
         let mut request = ConsumerHeartbeat {
             instance_id: self.instance_id.clone(),
-            ..beat(&self.id, epoch, &self.owned)
+            ..full_heartbeat(&self.id, epoch, &self.owned)
         };
-        if self.kind == Kind::Pattern {
+        if self.kind == ClientKind::Pattern {
             (request.topics, request.pattern) = (None, Some(TOPIC.into()));
         }
         Request::ConsumerHeartbeat(request)
     }
 
     fn request(&mut self, partitions: i32, new_member_uuid: Uuid) -> Request {
-        if self.kind != Kind::Classic {
+        if self.kind != ClientKind::Classic {
             return self.heartbeat(self.epoch);
         }
         self.next.take().filter(|_| self.led.is_none_or(|it| it == partitions)).unwrap_or_else(
@@ -94,11 +94,11 @@ impl Client {
         let member =
             LeavingMember { member_id: self.id.clone(), group_instance_id: None, reason: None };
         match self.kind {
-            Kind::Classic => {
+            ClientKind::Classic => {
                 Request::Leave(Leave { group_id: GROUP.into(), members: vec![member] })
             }
-            Kind::Static => self.heartbeat(STATIC_LEAVE_EPOCH),
-            Kind::Dynamic | Kind::Pattern => self.heartbeat(LEAVE_EPOCH),
+            ClientKind::Static => self.heartbeat(STATIC_LEAVE_EPOCH),
+            ClientKind::Dynamic | ClientKind::Pattern => self.heartbeat(LEAVE_EPOCH),
         }
     }
 
@@ -137,12 +137,12 @@ impl Client {
                 Err(_) => {}
             },
             Reply::Sync(Ok(synced)) => {
-                self.assigned = assigned(synced.assignment);
+                self.assigned = assigned_partitions(synced.assignment);
                 self.owned.clone_from(&self.assigned);
-                self.next = Some(classic_beat(&self.id, self.epoch));
+                self.next = Some(classic_heartbeat(&self.id, self.epoch));
             }
             Reply::Heartbeat(Ok(()) | Err(NotCoordinator | CoordinatorNotAvailable)) => {
-                self.next = Some(classic_beat(&self.id, self.epoch));
+                self.next = Some(classic_heartbeat(&self.id, self.epoch));
             }
             _ => {}
         }
@@ -182,12 +182,12 @@ impl Model {
                 if leaves {
                     it.send(self.clients[client].leave());
                 }
-                let id = if kind == Kind::Classic {
+                let id = if kind == ClientKind::Classic {
                     Name::default()
                 } else {
                     self.steps.to_string().into()
                 };
-                let instance_id = (kind == Kind::Static).then(|| client.to_string().into());
+                let instance_id = (kind == ClientKind::Static).then(|| client.to_string().into());
                 self.clients[client] = Client { kind, id, instance_id, ..Client::default() };
             }
             Event::Write { succeeds } => {
@@ -204,18 +204,22 @@ impl Model {
                 it.compact(compacted_batches);
                 it.fail_over();
             }
-            Event::Settle => self.settle(),
+            Event::Settle => self.run_until_stable(),
         }
-        assert!(self.owned().is_sorted_by(|a, b| a < b), "two owners: {:#?}", self.clients);
+        assert!(
+            self.owned_partitions().is_sorted_by(|a, b| a < b),
+            "two owners: {:#?}",
+            self.clients
+        );
     }
 
-    fn owned(&self) -> Vec<i32> {
+    fn owned_partitions(&self) -> Vec<i32> {
         let mut owned: Vec<i32> = self.clients.iter().flat_map(|it| it.owned.clone()).collect();
         owned.sort_unstable();
         owned
     }
 
-    fn settle(&mut self) {
+    fn run_until_stable(&mut self) {
         for _ in 0..40 {
             self.harness.advance(4_000);
             self.harness.run_jobs();
@@ -226,13 +230,13 @@ impl Model {
             }
         }
         let all: Vec<i32> = (0..self.harness.cluster.topics[0].partitions).collect();
-        assert_eq!(self.owned(), all, "{:#?}", self.clients);
+        assert_eq!(self.owned_partitions(), all, "{:#?}", self.clients);
         assert!(
             self.clients.iter().all(|it| it.owned.len() >= all.len() / CLIENTS),
             "{:#?}",
             self.clients
         );
-        let is_classic = self.clients.iter().all(|it| it.kind == Kind::Classic);
+        let is_classic = self.clients.iter().all(|it| it.kind == ClientKind::Classic);
         assert_eq!(
             self.harness.list(),
             [(if is_classic { "classic" } else { "consumer" }, "Stable")]
@@ -245,8 +249,14 @@ impl Model {
 
 fn event() -> impl Strategy<Value = Event> {
     use prop::bool::weighted;
-    let kinds =
-        [Kind::Classic, Kind::Classic, Kind::Classic, Kind::Dynamic, Kind::Static, Kind::Pattern];
+    let kinds = [
+        ClientKind::Classic,
+        ClientKind::Classic,
+        ClientKind::Classic,
+        ClientKind::Dynamic,
+        ClientKind::Static,
+        ClientKind::Pattern,
+    ];
     let kind = prop::sample::select(kinds.to_vec());
     prop_oneof![
         80 => (0..CLIENTS, weighted(0.1)).prop_map(|(client, loses_response)| Event::Poll { client, loses_response }),
@@ -270,13 +280,13 @@ proptest! {
         in_background: bool,
         assignment_interval_ms in prop::sample::select(vec![0, 100]),
     ) {
-        let harness = Harness::with(|config| {
+        let harness = Harness::with_config(|config| {
             config.offsets_commit_timeout_ms = 100;
             config.consumer.assignment_interval_ms.default = assignment_interval_ms;
             config.consumer.inline_assignment_max = if in_background { 0 } else { usize::MAX };
         });
         let mut model = Model { harness, clients: Default::default(), steps: 0 };
         events.iter().for_each(|event| model.apply(event));
-        model.settle();
+        model.run_until_stable();
     }
 }

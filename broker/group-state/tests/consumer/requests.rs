@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coordinator_state::Batch;
+use coordinator_state::BatchKind;
 use group_state::request::{
     CommitOffsets, CommitPartition, ConsumerHeartbeat, FetchOffsets, Heartbeat, Join, Protocol,
     Sync,
@@ -21,8 +21,11 @@ pub(crate) const TOPIC: &str = "orders";
 pub(crate) const TOPIC_ID: Uuid = Uuid::from_u128(1);
 pub(crate) const REBALANCE_TIMEOUT_MS: i32 = 30_000;
 
-/// Builds a ConsumerGroupHeartbeat with all fields set.
-pub(crate) fn beat(member_id: &str, member_epoch: i32, owned: &[i32]) -> ConsumerHeartbeat {
+pub(crate) fn full_heartbeat(
+    member_id: &str,
+    member_epoch: i32,
+    owned: &[i32],
+) -> ConsumerHeartbeat {
     ConsumerHeartbeat {
         group_id: GROUP.into(),
         member_id: member_id.into(),
@@ -36,11 +39,11 @@ pub(crate) fn beat(member_id: &str, member_epoch: i32, owned: &[i32]) -> Consume
         pattern: None,
         assignor: None,
         owned: Some(owned.iter().map(|index| (TOPIC_ID, *index)).collect()),
-        search: visible(&[TOPIC]),
+        search: topic_search_over(&[TOPIC]),
     }
 }
 
-pub(crate) fn visible(topics: &'static [&'static str]) -> TopicSearch {
+pub(crate) fn topic_search_over(topics: &'static [&'static str]) -> TopicSearch {
     TopicSearch(Arc::new(|pattern| {
         topics.iter().filter(|it| pattern.matches(it)).map(|it| Name::from(*it)).collect()
     }))
@@ -94,7 +97,7 @@ pub(crate) fn sync(
     })
 }
 
-pub(crate) fn classic_beat(member_id: &str, generation_id: i32) -> Request {
+pub(crate) fn classic_heartbeat(member_id: &str, generation_id: i32) -> Request {
     Request::Heartbeat(Heartbeat {
         group_id: GROUP.into(),
         generation_id,
@@ -110,12 +113,12 @@ pub(crate) fn assignment(partitions: Vec<i32>, user_data: Option<Bytes>) -> Byte
         .unwrap()
 }
 
-pub(crate) fn assigned(assignment: Bytes) -> Vec<i32> {
+pub(crate) fn assigned_partitions(assignment: Bytes) -> Vec<i32> {
     let decoded = ConsumerProtocolAssignment::from_versioned(assignment).unwrap();
     decoded.assigned_partitions.into_iter().flat_map(|it| it.partitions).collect()
 }
 
-pub(crate) fn one<P>(partition: P) -> Vec<TopicPartitions<P>> {
+pub(crate) fn single_partition<P>(partition: P) -> Vec<TopicPartitions<P>> {
     vec![TopicPartitions { topic: TOPIC.into(), topic_id: TOPIC_ID, partitions: vec![partition] }]
 }
 
@@ -131,7 +134,7 @@ pub(crate) fn commit(
         member_id: member_id.into(),
         group_instance_id: None,
         retention_time_ms: None,
-        topics: one(CommitPartition {
+        topics: single_partition(CommitPartition {
             partition,
             exists: true,
             offset,
@@ -139,14 +142,14 @@ pub(crate) fn commit(
             metadata: String::new(),
         }),
         api_version: 9,
-        batch: Batch::Plain,
+        batch: BatchKind::Plain,
     }
 }
 
 pub(crate) fn fetch() -> FetchOffsets {
     FetchOffsets {
         group_id: GROUP.into(),
-        topics: Some(one(0)),
+        topics: Some(single_partition(0)),
         require_stable: false,
         member: None,
     }

@@ -1,17 +1,17 @@
 //! Offsets that are committed in transactions.
 
-use coordinator_state::{Batch, Marker};
+use coordinator_state::{BatchKind, Marker};
 use group_state::request::{CommitOffsets, DeleteOffsets};
 use group_state::{GroupError, Request, Shard, WriteError};
 use proptest::prelude::*;
 
 use super::harness::Harness;
-use super::migration::{everything, rebalance};
+use super::migration::{full_assignment, rebalance};
 use super::requests::*;
 
-pub(crate) fn within(producer_id: i64, commit: CommitOffsets) -> CommitOffsets {
+pub(crate) fn in_transaction(producer_id: i64, commit: CommitOffsets) -> CommitOffsets {
     CommitOffsets {
-        batch: Batch::Transactional { producer_id, producer_epoch: 0, guard: 0 },
+        batch: BatchKind::Transactional { producer_id, producer_epoch: 0, guard: 0 },
         api_version: 5,
         ..commit
     }
@@ -36,7 +36,7 @@ enum Entry {
 
 /// What OffsetFetch should report for `log`: the last committed offset (-1 if none), and whether an
 /// open transaction has an offset pending.
-fn expected(log: &[(i64, Entry)]) -> (i64, bool) {
+fn expected_fetch_result(log: &[(i64, Entry)]) -> (i64, bool) {
     let (mut visible, mut is_pending) = (-1, false);
     for (index, (offset, entry)) in log.iter().enumerate() {
         let committed = match *entry {
@@ -79,7 +79,7 @@ proptest! {
                 let commit = commit("", -1, 0, offset);
                 it.send(match entry {
                     Entry::Plain => Request::CommitOffsets(commit),
-                    Entry::Transactional(id) => Request::CommitOffsets(within(id, commit)),
+                    Entry::Transactional(id) => Request::CommitOffsets(in_transaction(id, commit)),
                     Entry::Marker(id, commit) => marker(id, commit),
                 });
             }
@@ -90,7 +90,7 @@ proptest! {
             if reloads {
                 it.fail_over();
             }
-            let (visible, is_pending) = expected(&log);
+            let (visible, is_pending) = expected_fetch_result(&log);
             prop_assert_eq!(it.offset(false), Some(visible));
             prop_assert_eq!(it.offset(true), (!is_pending).then_some(visible));
         }
@@ -99,9 +99,9 @@ proptest! {
 
 #[test]
 fn an_open_transaction_blocks_expiry() {
-    let mut it = Harness::with(|config| config.offsets_retention_ms = 1);
+    let mut it = Harness::with_config(|config| config.offsets_retention_ms = 1);
     it.commit(commit("", -1, 0, 5)).unwrap();
-    it.commit(within(1, commit("", -1, 0, 7))).unwrap();
+    it.commit(in_transaction(1, commit("", -1, 0, 7))).unwrap();
     it.advance(600_000);
     it.call(marker(1, false));
     assert_eq!(it.offset(true), Some(5));
@@ -116,7 +116,7 @@ fn a_marker_does_not_revive_deleted_offsets() {
         |it| {
             drop(it.call(Request::DeleteOffsets(DeleteOffsets {
                 group_id: GROUP.into(),
-                topics: one(0),
+                topics: single_partition(0),
             })))
         },
         |it| {
@@ -126,7 +126,7 @@ fn a_marker_does_not_revive_deleted_offsets() {
     ];
     for delete in deletions {
         let mut it = Harness::new();
-        it.commit(within(1, commit("", -1, 0, 7))).unwrap();
+        it.commit(in_transaction(1, commit("", -1, 0, 7))).unwrap();
         delete(&mut it);
         it.call(marker(1, true));
         assert_eq!(it.offset(true), Some(-1));
@@ -138,12 +138,16 @@ fn a_marker_does_not_revive_deleted_offsets() {
 #[test]
 fn both_group_types_fence_by_member_and_generation() {
     let (mut classic, mut consumer) = (Harness::new(), Harness::new());
-    assert_eq!(classic.commit(within(1, commit("a", 1, 0, 7))), Err(GroupError::IllegalGeneration));
-    let (id, generation, _) = rebalance(&mut classic, join("", &[]), everything());
-    let (epoch, _) = consumer.heartbeat(beat(&id, 0, &[])).unwrap();
+    assert_eq!(
+        classic.commit(in_transaction(1, commit("a", 1, 0, 7))),
+        Err(GroupError::IllegalGeneration)
+    );
+    let (id, generation, _) = rebalance(&mut classic, join("", &[]), full_assignment());
+    let (epoch, _) = consumer.heartbeat(full_heartbeat(&id, 0, &[])).unwrap();
     for (mut it, current) in [(classic, generation), (consumer, epoch)] {
-        let mut send =
-            |member: &str, generation| it.commit(within(1, commit(member, generation, 0, 7)));
+        let mut send = |member: &str, generation| {
+            it.commit(in_transaction(1, commit(member, generation, 0, 7)))
+        };
         assert_eq!(send("zombie", current), Err(GroupError::UnknownMemberId));
         assert_eq!(send(&id, current - 1), Err(GroupError::IllegalGeneration));
         assert_eq!(send(&id, current), Ok(()));

@@ -7,23 +7,25 @@ use bytes::{Bytes, BytesMut};
 use mutants::Mutant;
 use records::{BatchError, BatchHeader, RecordIter};
 
-use super::transactions::Transactions;
-use super::{CleanError, CleanPlan, CleanStatistics, Cleanable, Cleaned, Source};
+use super::transactions::TransactionTracker;
+use super::{
+    CleanError, CleanPlan, CleanStatistics, CleanableRange, CleanedSegment, SourceSegment,
+};
 use crate::offset_map::OffsetMap;
-use crate::removal::Reason;
-use crate::segment::{AppendFailure, Scanner, Segment, gap_before};
+use crate::removal::RemovalReason;
+use crate::segment::{AppendFailure, Scanner, Segment, gap_error};
 
 /// The size of the write buffer for a cleaned segment.
 const WRITE_BYTES: usize = 512 * 1024;
 
 /// A callback that the cleaner calls with the size of every block that it reads or writes. The
 /// callback can throttle the cleaner (`log.cleaner.io.max.bytes.per.second`) or cancel it.
-type Progress<'a> = &'a mut dyn FnMut(usize) -> ControlFlow<()>;
+type ProgressCallback<'a> = &'a mut dyn FnMut(usize) -> ControlFlow<()>;
 
 /// One run of the log cleaner over a log, while it is in progress.
-pub struct Cleaning<'a> {
+pub struct CleanerRun<'a> {
     pub(super) plan: CleanPlan,
-    pub(super) transactions: Transactions,
+    pub(super) transactions: TransactionTracker,
     pub(super) map: &'a mut OffsetMap,
     pub(super) now_ms: i64,
     /// The offset at which this cleaner run ends. The offset map has the keys of all dirty records
@@ -43,12 +45,12 @@ impl CleanPlan {
         mut self,
         map: &'a mut OffsetMap,
         now_ms: i64,
-        progress: Progress<'_>,
-    ) -> Result<Cleaning<'a>, CleanError> {
+        progress: ProgressCallback<'_>,
+    ) -> Result<CleanerRun<'a>, CleanError> {
         map.clear();
         let mut sources = std::mem::take(&mut self.sources);
-        let mut cleaning = Cleaning {
-            transactions: Transactions::new(std::mem::take(&mut self.aborts)),
+        let mut cleaning = CleanerRun {
+            transactions: TransactionTracker::new(std::mem::take(&mut self.aborts)),
             end_offset: self.cleanable.first_dirty_offset,
             plan: self,
             map,
@@ -57,43 +59,46 @@ impl CleanPlan {
             purged_offset: 0,
             statistics: CleanStatistics::default(),
         };
-        cleaning.map_dirty_part(sources.make_contiguous(), progress)?;
+        cleaning.build_offset_map(sources.make_contiguous(), progress)?;
         sources.retain(|source| source.base_offset < cleaning.end_offset);
         cleaning.plan.sources = sources;
         Ok(cleaning)
     }
 }
 
-impl Cleaning<'_> {
+impl CleanerRun<'_> {
     /// Whether the disk is over half full, or lacks the space to copy a whole segment. The files of
     /// replaced segments should then be unlinked at once.
     pub fn is_short_of_space(&self) -> bool {
         let remaining: u64 = self.plan.sources.iter().map(|it| u64::from(it.size)).sum();
-        let home = &self.plan.home;
-        let disk = (home.shared.host.disk_space)(&home.directory);
+        let location = &self.plan.location;
+        let disk = (location.shared.host.disk_space)(&location.directory);
         disk.is_ok_and(|it| it.free_bytes < it.total_bytes / 2)
-            || home.spare_bytes() < remaining.min(self.plan.config.segment_bytes.into())
+            || location.spare_bytes() < remaining.min(self.plan.config.segment_bytes.into())
     }
 
     /// Compacts the next group of segments into one new segment. `None` when none are left.
-    pub fn copy_next(&mut self, progress: Progress<'_>) -> Result<Option<Cleaned>, CleanError> {
+    pub fn copy_next(
+        &mut self,
+        progress: ProgressCallback<'_>,
+    ) -> Result<Option<CleanedSegment>, CleanError> {
         let sources = self.next_sources()?;
         let (Some(first), Some(last)) = (sources.first(), sources.last()) else { return Ok(None) };
         self.segment_end_offset = last.end_offset;
-        let home = self.plan.home.clone();
-        let mut segment = Segment::create_cleaned(&home, first.base_offset, last.modified_ms)?;
+        let location = self.plan.location.clone();
+        let mut segment = Segment::create_cleaned(&location, first.base_offset, last.modified_ms)?;
         let copied = self.copy_into(&mut segment, &sources, progress);
-        if let Err(error) = copied.and_then(|()| Ok(segment.sync_cleaned(&home)?)) {
-            segment.discard(&home)?;
+        if let Err(error) = copied.and_then(|()| Ok(segment.sync_cleaned(&location)?)) {
+            segment.discard(&location)?;
             return Err(error);
         }
-        Ok(Some(Cleaned {
+        Ok(Some(CleanedSegment {
             sources: sources.iter().map(|it| it.file_id).collect(),
             segment,
             end_offset: last.end_offset,
             purged_offset: self.purged_offset,
             truncations: self.plan.truncations,
-            reason: Reason::Compaction,
+            reason: RemovalReason::Compaction,
         }))
     }
 
@@ -104,28 +109,30 @@ impl Cleaning<'_> {
             .then_some(self.end_offset)
     }
 
-    fn map_dirty_part(
+    fn build_offset_map(
         &mut self,
-        sources: &[Source],
-        progress: Progress<'_>,
+        sources: &[SourceSegment],
+        progress: ProgressCallback<'_>,
     ) -> Result<(), CleanError> {
-        let Cleanable { first_dirty_offset, first_uncleanable_offset, .. } = self.plan.cleanable;
+        let CleanableRange { first_dirty_offset, first_uncleanable_offset, .. } =
+            self.plan.cleanable;
         for source in sources.iter().filter(|it| it.end_offset > first_dirty_offset) {
             let mut batches = source.batches()?;
             while let Some((at, header, batch)) = batches.next()? {
                 if header.base_offset >= first_uncleanable_offset {
                     return Ok(());
                 }
-                step(progress, batch.len())?;
+                report_progress(progress, batch.len())?;
                 if header.last_offset() < first_dirty_offset || header.is_control() {
                     continue;
                 }
-                if self.transactions.abort_of(&header)?.is_some()
+                if self.transactions.aborted_transaction_of(&header)?.is_some()
                     && !mutants::active(Mutant::AbortedValueSupersedes)
                 {
                     continue;
                 }
-                let records = RecordIter::new(&batch, self.plan.config.stored_inflated_bytes_max());
+                let records =
+                    RecordIter::new(&batch, self.plan.config.stored_decompressed_bytes_max());
                 for record in records.map_err(|error| source.corrupt(at, error))? {
                     let record = record.map_err(|error| source.corrupt(at, error))?;
                     let dirty = record.offset >= first_dirty_offset;
@@ -145,12 +152,12 @@ impl Cleaning<'_> {
 
     /// Takes the next adjacent segments to merge, so that small segments do not accumulate.
     /// Together they must fit into one segment and into the free disk space.
-    fn next_sources(&mut self) -> Result<Vec<Source>, CleanError> {
-        let CleanPlan { home, config, sources, .. } = &mut self.plan;
+    fn next_sources(&mut self) -> Result<Vec<SourceSegment>, CleanError> {
+        let CleanPlan { location, config, sources, .. } = &mut self.plan;
         let Some(first) = sources.front() else { return Ok(Vec::new()) };
-        let free = home.spare_bytes();
+        let free = location.spare_bytes();
         if free == 0 {
-            let (directory, needed) = (home.directory.clone(), first.size.into());
+            let (directory, needed) = (location.directory.clone(), first.size.into());
             return Err(CleanError::NoSpace { directory, needed, free });
         }
         let (mut bytes, mut index_bytes) = (0, 0);
@@ -169,18 +176,18 @@ impl Cleaning<'_> {
     fn copy_into(
         &mut self,
         cleaned: &mut Segment,
-        sources: &[Source],
-        progress: Progress<'_>,
+        sources: &[SourceSegment],
+        progress: ProgressCallback<'_>,
     ) -> Result<(), CleanError> {
         let mut buffer = BytesMut::new();
         let mut buffered = Vec::new();
         for source in sources {
             let mut batches = source.batches()?;
             while let Some((at, header, batch)) = batches.next()? {
-                step(progress, batch.len())?;
+                report_progress(progress, batch.len())?;
                 self.statistics.bytes_read += batch.len() as u64;
                 self.statistics.records_read += header.records_count as u64;
-                let abort = self.transactions.abort_of(&header)?;
+                let abort = self.transactions.aborted_transaction_of(&header)?;
                 let kept = if header.is_control() {
                     self.filter_marker(&header, batch)
                 } else {
@@ -192,7 +199,7 @@ impl Cleaning<'_> {
                 };
                 let Some(kept) = kept.map_err(|error| source.corrupt(at, error))? else { continue };
                 if let Some(abort) = abort.filter(|it| it.last_offset == header.last_offset()) {
-                    cleaned.append_abort(&self.plan.home, abort)?;
+                    cleaned.append_abort(&self.plan.location, abort)?;
                 }
                 let header = BatchHeader::parse(&kept).map_err(|it| source.corrupt(at, it))?;
                 self.statistics.bytes_written += kept.len() as u64;
@@ -200,12 +207,12 @@ impl Cleaning<'_> {
                 buffered.push((buffer.len()..buffer.len() + kept.len(), header));
                 buffer.extend_from_slice(&kept);
                 if buffer.len() >= WRITE_BYTES {
-                    step(progress, buffer.len())?;
+                    report_progress(progress, buffer.len())?;
                     self.write(cleaned, &mut buffer, &mut buffered, source)?;
                 }
             }
         }
-        step(progress, buffer.len())?;
+        report_progress(progress, buffer.len())?;
         self.write(cleaned, &mut buffer, &mut buffered, &sources[0])
     }
 
@@ -214,18 +221,18 @@ impl Cleaning<'_> {
         cleaned: &mut Segment,
         buffer: &mut BytesMut,
         batches: &mut Vec<(Range<usize>, BatchHeader)>,
-        source: &Source,
+        source: &SourceSegment,
     ) -> Result<(), CleanError> {
-        let home = &self.plan.home;
-        let spare_bytes = home.spare_bytes();
+        let location = &self.plan.location;
+        let spare_bytes = location.spare_bytes();
         if spare_bytes < buffer.len() as u64 {
             return Err(CleanError::NoSpace {
-                directory: home.directory.clone(),
+                directory: location.directory.clone(),
                 needed: u64::from(source.size.max(cleaned.size)).max(buffer.len() as u64),
                 free: spare_bytes + u64::from(cleaned.size),
             });
         }
-        let appended = cleaned.append(home, &self.plan.config, buffer, batches);
+        let appended = cleaned.append(location, &self.plan.config, buffer, batches);
         appended.map_err(|failure| match failure {
             AppendFailure::Unchanged(error) | AppendFailure::PartialWrite(error) => error,
         })?;
@@ -235,7 +242,7 @@ impl Cleaning<'_> {
     }
 }
 
-fn step(progress: Progress<'_>, bytes: usize) -> Result<(), CleanError> {
+fn report_progress(progress: ProgressCallback<'_>, bytes: usize) -> Result<(), CleanError> {
     match progress(bytes) {
         ControlFlow::Continue(()) => Ok(()),
         ControlFlow::Break(()) => Err(CleanError::Cancelled),
@@ -246,7 +253,7 @@ fn step(progress: Progress<'_>, bytes: usize) -> Result<(), CleanError> {
 /// corrupt key could supersede a valid record. An offset gap is an error, because merging segments
 /// would hide the lost records.
 struct Batches<'a> {
-    source: &'a Source,
+    source: &'a SourceSegment,
     scan: Scanner,
     next_offset: i64,
 }
@@ -256,7 +263,7 @@ impl Batches<'_> {
         let source = self.source;
         let Some((at, header, batch)) = self.scan.next_batch()? else {
             if source.is_contiguous && self.next_offset < source.end_offset {
-                return Err(source.corrupt(source.size, gap_before(source.end_offset)));
+                return Err(source.corrupt(source.size, gap_error(source.end_offset)));
             }
             return Ok(None);
         };
@@ -270,7 +277,7 @@ impl Batches<'_> {
     }
 }
 
-impl Source {
+impl SourceSegment {
     fn batches(&self) -> Result<Batches<'_>, CleanError> {
         let scan = Scanner::new(self.file.open()?.ok_or(CleanError::Superseded)?, 0, self.size);
         Ok(Batches { source: self, scan, next_offset: self.base_offset })

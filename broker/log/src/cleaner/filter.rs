@@ -4,9 +4,9 @@ use bytes::Bytes;
 use mutants::Mutant;
 use records::{BatchBuilder, BatchError, BatchHeader, ControlRecord, Record, RecordIter};
 
-use super::Cleaning;
+use super::CleanerRun;
 
-impl Cleaning<'_> {
+impl CleanerRun<'_> {
     /// Returns the data batch with only its retained records, or `None` to drop it.
     pub(super) fn filter_records(
         &mut self,
@@ -14,7 +14,7 @@ impl Cleaning<'_> {
         batch: Bytes,
     ) -> Result<Option<Bytes>, BatchError> {
         let mut kept = Vec::with_capacity(header.records_count.min(4096) as usize);
-        for record in RecordIter::new(&batch, self.plan.config.stored_inflated_bytes_max())? {
+        for record in RecordIter::new(&batch, self.plan.config.stored_decompressed_bytes_max())? {
             kept.extend(Some(record?).filter(|record| self.keeps_record(header, record)));
         }
         if kept.is_empty() {
@@ -25,9 +25,9 @@ impl Cleaning<'_> {
         if kept.len() == header.records_count as usize && !needs_horizon {
             return Ok(Some(batch));
         }
-        let mut builder = BatchBuilder::like(header)?;
+        let mut builder = BatchBuilder::from_header(header)?;
         if needs_horizon {
-            builder.delete_horizon_ms = Some(self.new_horizon_ms());
+            builder.delete_horizon_ms = Some(self.new_delete_horizon_ms());
         }
         kept.iter().for_each(|record| builder.push(record));
         builder.build().map(Some)
@@ -42,7 +42,7 @@ impl Cleaning<'_> {
         if !self.needs_header(header) {
             return Ok(None);
         }
-        let mut builder = BatchBuilder::like(header)?;
+        let mut builder = BatchBuilder::from_header(header)?;
         (builder.delete_horizon_ms, builder.max_timestamp) = (None, Some(header.max_timestamp));
         builder.build().map(Some)
     }
@@ -66,9 +66,10 @@ impl Cleaning<'_> {
             return Ok(Some(batch));
         }
         if header.delete_horizon_ms().is_none() {
-            let mut builder = BatchBuilder::like(header)?;
-            builder.delete_horizon_ms = Some(self.new_horizon_ms());
-            for record in RecordIter::new(&batch, self.plan.config.stored_inflated_bytes_max())? {
+            let mut builder = BatchBuilder::from_header(header)?;
+            builder.delete_horizon_ms = Some(self.new_delete_horizon_ms());
+            for record in RecordIter::new(&batch, self.plan.config.stored_decompressed_bytes_max())?
+            {
                 builder.push(&record?);
             }
             return builder.build().map(Some);
@@ -79,9 +80,10 @@ impl Cleaning<'_> {
         let required = header.next_offset().max(self.plan.cleanable.first_dirty_offset);
         let is_unused =
             self.plan.removal_bound >= required || mutants::active(Mutant::DropMarkerEarly);
-        let is_removed = is_unused && self.is_past_horizon(header) && !self.needs_header(header);
+        let is_removed =
+            is_unused && self.is_past_delete_horizon(header) && !self.needs_header(header);
         if is_removed {
-            self.note_purged(required);
+            self.raise_purged_offset(required);
         }
         Ok((!is_removed).then_some(batch))
     }
@@ -89,7 +91,7 @@ impl Cleaning<'_> {
     /// Raises `purged_offset`, the upper bound on removed tombstones and markers, after one below
     /// `offset` was removed. The bound is rounded up to the offset that all replicas have
     /// compacted, so that most cleaner runs persist it only once.
-    fn note_purged(&mut self, offset: i64) {
+    fn raise_purged_offset(&mut self, offset: i64) {
         let compacted = self.plan.cleanable.first_dirty_offset.min(self.plan.removal_bound);
         self.purged_offset = self.purged_offset.max(offset).max(compacted);
     }
@@ -101,10 +103,10 @@ impl Cleaning<'_> {
         let Some(key) = &record.key else { return false };
         let is_latest = self.map.get(key).is_none_or(|latest| record.offset >= latest);
         let is_expired = record.value.is_none()
-            && self.is_past_horizon(header)
+            && self.is_past_delete_horizon(header)
             && record.offset < self.plan.removal_bound;
         if is_latest && is_expired {
-            self.note_purged(record.offset + 1);
+            self.raise_purged_offset(record.offset + 1);
         }
         is_latest && !is_expired
     }
@@ -123,11 +125,11 @@ impl Cleaning<'_> {
         is_last_of_producer || header.next_offset() == self.segment_end_offset
     }
 
-    fn is_past_horizon(&self, header: &BatchHeader) -> bool {
+    fn is_past_delete_horizon(&self, header: &BatchHeader) -> bool {
         header.delete_horizon_ms().is_some_and(|horizon_ms| horizon_ms <= self.now_ms)
     }
 
-    fn new_horizon_ms(&self) -> i64 {
+    fn new_delete_horizon_ms(&self) -> i64 {
         self.now_ms.saturating_add(self.plan.config.delete_retention_ms)
     }
 }

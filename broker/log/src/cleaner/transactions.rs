@@ -12,7 +12,7 @@ use crate::disk::StorageError;
 /// The cleaner loads aborted transactions for a window of this many offsets at a time.
 const WINDOW_OFFSETS: i64 = 1 << 18;
 
-pub(super) struct Transactions {
+pub(super) struct TransactionTracker {
     lookup: AbortLookup,
     window: Range<i64>,
     /// The aborted transactions that overlap the offset range `window`, keyed by producer id and
@@ -22,13 +22,13 @@ pub(super) struct Transactions {
     open: BTreeSet<i64>,
 }
 
-impl Transactions {
+impl TransactionTracker {
     pub(super) fn new(lookup: AbortLookup) -> Self {
         Self { lookup, window: 0..0, aborted: BTreeMap::new(), open: BTreeSet::new() }
     }
 
     /// The aborted transaction that a batch or marker belongs to.
-    pub(super) fn abort_of(
+    pub(super) fn aborted_transaction_of(
         &mut self,
         header: &BatchHeader,
     ) -> Result<Option<AbortedTransaction>, StorageError> {

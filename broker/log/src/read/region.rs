@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicBool;
 
 use records::HEADER_BYTES;
 
-use super::{Buffer, COLD_BYTES_MAX, ColdRead, Extent};
+use super::{Buffer, COLD_BYTES_MAX, ColdRead, SegmentExtent};
 use crate::disk::ReadMode;
 
 /// The minimum size of a zero-copy read. A smaller one is cheaper to copy.
@@ -30,7 +30,7 @@ impl ColdRead {
             Buffer::new(extent, mode, from, indexed.min(extent.end), SEARCH_BYTES).ok()?;
         let mut offsets = extent.offsets.clone();
         let first = loop {
-            let header = buffer.header_in(&mut offsets).ok()??;
+            let header = buffer.next_header_within(&mut offsets).ok()??;
             if header.last_offset() >= from {
                 break header;
             }
@@ -53,7 +53,7 @@ impl ColdRead {
 
     /// The file position at which a zero-copy read must stop, so that it sends no batch at or above
     /// `limit_offset`.
-    fn visible_end(&self, extent: &Extent, mode: ReadMode<'_>) -> Option<u32> {
+    fn visible_end(&self, extent: &SegmentExtent, mode: ReadMode<'_>) -> Option<u32> {
         let limit = self.bounds.limit_offset;
         if extent.offsets.end < limit {
             return Some(extent.end);

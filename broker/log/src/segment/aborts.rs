@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Home, Segment};
+use super::{LogLocation, Segment};
 use crate::abort_index::{AbortIndex, AbortedTransaction};
 use crate::disk::{self, DiskFile, StorageError};
 
@@ -10,14 +10,18 @@ use crate::disk::{self, DiskFile, StorageError};
 const FILE_NUMBER: u64 = 3;
 
 impl Segment {
-    pub(crate) fn abort_file(&self, home: &Home) -> Result<Arc<DiskFile>, StorageError> {
-        let open = || DiskFile::open_or_create(&self.path(home, "txnindex"));
-        home.shared.open(self.file_id + FILE_NUMBER, open)
+    pub(crate) fn abort_file(&self, location: &LogLocation) -> Result<Arc<DiskFile>, StorageError> {
+        let open = || DiskFile::open_or_create(&self.path(location, "txnindex"));
+        location.shared.open(self.file_id + FILE_NUMBER, open)
     }
 
     /// Loads the transaction index of a segment that ends at or before `end_offset`.
-    pub(crate) fn load_aborts(&mut self, home: &Home, end_offset: i64) -> Result<(), StorageError> {
-        let file = DiskFile::open(&self.path(home, "txnindex"))?;
+    pub(crate) fn load_aborts(
+        &mut self,
+        location: &LogLocation,
+        end_offset: i64,
+    ) -> Result<(), StorageError> {
+        let file = DiskFile::open(&self.path(location, "txnindex"))?;
         self.aborts = AbortIndex::load(&file, self.base_offset..end_offset)?.map(Arc::new);
         self.aborts_are_lost = self.aborts.is_none();
         Ok(())
@@ -26,11 +30,11 @@ impl Segment {
     /// Marks the transaction index for a rebuild, both in memory and on disk in case the process
     /// crashes first. The file is made invalid instead of deleted, because a missing file means
     /// that the segment has no aborted transactions.
-    pub(crate) fn invalidate_aborts(&mut self, home: &Home) -> Result<(), StorageError> {
+    pub(crate) fn invalidate_aborts(&mut self, location: &LogLocation) -> Result<(), StorageError> {
         if !std::mem::replace(&mut self.aborts_are_lost, true) {
             // Invalidate the index by setting its length to one byte, less than one entry. This
             // needs no free disk space.
-            DiskFile::open_or_create(&self.path(home, "txnindex"))?.truncate(1)?;
+            DiskFile::open_or_create(&self.path(location, "txnindex"))?.truncate(1)?;
         }
         Ok(())
     }
@@ -39,29 +43,29 @@ impl Segment {
     /// memory, and is written with the next entry or before the next sync.
     pub(crate) fn append_abort(
         &mut self,
-        home: &Home,
+        location: &LogLocation,
         entry: AbortedTransaction,
     ) -> Result<(), StorageError> {
         if self.aborts_are_lost {
             return Ok(());
         }
         Arc::make_mut(self.aborts.get_or_insert_default()).push(entry);
-        self.write_aborts(home)
+        self.write_aborts(location)
     }
 
-    pub(crate) fn write_aborts(&mut self, home: &Home) -> Result<(), StorageError> {
+    pub(crate) fn write_aborts(&mut self, location: &LogLocation) -> Result<(), StorageError> {
         if self.aborts.as_ref().is_some_and(|index| index.has_unwritten()) {
-            let file = self.abort_file(home)?;
+            let file = self.abort_file(location)?;
             Arc::make_mut(self.aborts.get_or_insert_default()).write(&file)?;
         }
         Ok(())
     }
 
     /// Syncs the transaction index and its directory entry, and frees the cached entries.
-    pub(crate) fn sync_aborts(&mut self, home: &Home) -> Result<(), StorageError> {
+    pub(crate) fn sync_aborts(&mut self, location: &LogLocation) -> Result<(), StorageError> {
         if self.aborts.is_some() {
-            self.abort_file(home)?.sync()?;
-            disk::sync_directory(&home.directory)?;
+            self.abort_file(location)?.sync()?;
+            disk::sync_directory(&location.directory)?;
             self.evict_aborts();
         }
         Ok(())
@@ -78,12 +82,16 @@ impl Segment {
     }
 
     /// Removes the aborted transactions whose markers are at or above `offset` from the index.
-    pub(crate) fn truncate_aborts(&mut self, home: &Home, offset: i64) -> Result<(), StorageError> {
+    pub(crate) fn truncate_aborts(
+        &mut self,
+        location: &LogLocation,
+        offset: i64,
+    ) -> Result<(), StorageError> {
         if self.aborts_are_lost && offset <= self.base_offset {
-            AbortIndex::default().truncated(&*self.abort_file(home)?, offset)?;
+            AbortIndex::default().truncated(&*self.abort_file(location)?, offset)?;
             self.aborts_are_lost = false;
         } else if let Some(index) = self.aborts.as_ref().filter(|it| it.end_offset() > offset) {
-            self.aborts = Some(Arc::new(index.truncated(&*self.abort_file(home)?, offset)?));
+            self.aborts = Some(Arc::new(index.truncated(&*self.abort_file(location)?, offset)?));
         }
         Ok(())
     }
@@ -91,13 +99,13 @@ impl Segment {
     /// Atomically replaces the segment's transaction index with `file`.
     pub(crate) fn replace_aborts(
         &mut self,
-        home: &Home,
+        location: &LogLocation,
         file: &DiskFile,
     ) -> Result<(), StorageError> {
         file.sync()?;
-        home.shared.close(self.file_id + FILE_NUMBER);
-        disk::rename(file.path(), &self.path(home, "txnindex"))?;
-        disk::sync_directory(&home.directory)?;
-        self.load_aborts(home, i64::MAX)
+        location.shared.close(self.file_id + FILE_NUMBER);
+        disk::rename(file.path(), &self.path(location, "txnindex"))?;
+        disk::sync_directory(&location.directory)?;
+        self.load_aborts(location, i64::MAX)
     }
 }

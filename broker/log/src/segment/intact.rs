@@ -9,7 +9,7 @@ use records::{BatchError, BatchHeader, HEADER_BYTES};
 use super::{ScanError, Scanner};
 use crate::disk::{DiskFile, StorageError};
 
-pub(crate) enum Found {
+pub(crate) enum ScanItem {
     /// An intact batch (valid CRC and plausible offsets), with its file position.
     Batch(u32, BatchHeader, Bytes),
     /// A range of bytes that contains no intact batch. `offsets` is the gap between the intact
@@ -45,18 +45,18 @@ impl IntactBatches {
         self.offsets.clone()
     }
 
-    pub(crate) fn next(&mut self) -> Result<Option<Found>, StorageError> {
+    pub(crate) fn next(&mut self) -> Result<Option<ScanItem>, StorageError> {
         let at = self.position;
         if at == self.size {
             return Ok(None);
         }
         let error = match self.read()? {
-            Ok((header, _)) if self.is_contradicted(&header)? => {
+            Ok((header, _)) if self.overlaps_next_after_gap(&header)? => {
                 BatchError::Corrupt(format!("base offset {}", header.base_offset))
             }
             Ok((header, batch)) => {
                 (self.position, self.offsets.start) = (self.scan.position(), header.next_offset());
-                return Ok(Some(Found::Batch(at, header, batch)));
+                return Ok(Some(ScanItem::Batch(at, header, batch)));
             }
             Err(error) => error,
         };
@@ -66,7 +66,7 @@ impl IntactBatches {
         let mut next = self.read()?.ok();
         if next.is_none() {
             let offsets = self.offsets.clone();
-            self.scan.skip_corrupt(at, |header| fits(&offsets, header))?;
+            self.scan.skip_corrupt(at, |header| is_within_offsets(&offsets, header))?;
             resumed = self.scan.position();
             next = self.read()?.ok();
         }
@@ -77,7 +77,7 @@ impl IntactBatches {
         offsets.start = self.single_batch_offset(at..position, &offsets)?.unwrap_or(offsets.start);
 
         (self.position, self.offsets.start) = (position, offset);
-        Ok(Some(Found::Corrupt { bytes: at..position, offsets, error }))
+        Ok(Some(ScanItem::Corrupt { bytes: at..position, offsets, error }))
     }
 
     /// Returns the base offset stored in the corrupt `bytes`, if their length field shows that they
@@ -105,7 +105,7 @@ impl IntactBatches {
     /// the two base offsets is corrupt, which CRCs cannot detect. The scanner then skips both
     /// batches, unless a third batch confirms the offsets of the second, in which case it skips
     /// only the first.
-    fn is_contradicted(&mut self, header: &BatchHeader) -> Result<bool, StorageError> {
+    fn overlaps_next_after_gap(&mut self, header: &BatchHeader) -> Result<bool, StorageError> {
         if header.base_offset == self.offsets.start {
             return Ok(false);
         }
@@ -130,7 +130,7 @@ impl IntactBatches {
             return Ok(Some((at, header)));
         }
         let offsets = self.offsets.clone();
-        self.scan.skip_corrupt(at, |header| fits(&offsets, header))?;
+        self.scan.skip_corrupt(at, |header| is_within_offsets(&offsets, header))?;
         let at = self.scan.position();
         Ok(self.read()?.ok().map(|(header, _)| (at, header)))
     }
@@ -138,7 +138,7 @@ impl IntactBatches {
     fn read(&mut self) -> Result<Result<(BatchHeader, Bytes), BatchError>, StorageError> {
         let corrupt = |what: String| Ok(Err(BatchError::Corrupt(what)));
         match self.scan.next_batch() {
-            Ok(Some((_, header, _))) if !fits(&self.offsets, &header) => {
+            Ok(Some((_, header, _))) if !is_within_offsets(&self.offsets, &header) => {
                 corrupt(format!("base offset {}", header.base_offset))
             }
             Ok(Some((_, header, batch))) => Ok(header.check_crc(&batch).map(|()| (header, batch))),
@@ -149,7 +149,7 @@ impl IntactBatches {
     }
 }
 
-fn fits(offsets: &Range<i64>, header: &BatchHeader) -> bool {
+fn is_within_offsets(offsets: &Range<i64>, header: &BatchHeader) -> bool {
     header.base_offset >= offsets.start && header.next_offset() <= offsets.end
 }
 
@@ -182,7 +182,7 @@ pub(crate) fn end_of_batches(
     let mut batches = IntactBatches::new(file, size, base_offset..i64::MAX)?;
     let mut end = base_offset;
     while let Some(found) = batches.next()? {
-        if let Found::Batch(_, header, _) = found {
+        if let ScanItem::Batch(_, header, _) = found {
             end = header.next_offset();
         }
     }

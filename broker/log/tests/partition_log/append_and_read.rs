@@ -1,7 +1,7 @@
 //! Appended records can be read back, also after a clean or unclean restart.
 
-use crate::support::{Fixture, batch, headers, produced, read_all, sequenced};
-use partition_log::{AppendError, LogConfig, ReadError, Reason};
+use crate::support::{Fixture, batch, headers, idempotent_batch, produced_batch, read_all};
+use partition_log::{AppendError, LogConfig, ReadError, RemovalReason};
 
 #[test]
 fn appended_batches_are_read_from_the_tail_and_from_the_disk() {
@@ -50,19 +50,22 @@ fn an_offset_inside_a_batch_returns_the_whole_batch() {
 fn a_duplicate_batch_is_detected_and_a_sequence_gap_is_rejected() {
     let mut fixture = Fixture::new(LogConfig::KAFKA, 1 << 20);
     for sequence in 0..4 {
-        let appended = fixture.log.append_as_leader(sequenced(9, 0, sequence, 1), 0, 0);
+        let appended = fixture.log.append_as_leader(idempotent_batch(9, 0, sequence, 1), 0, 0);
         assert_eq!(appended.expect("append").base_offset, i64::from(sequence));
     }
-    let again = fixture.log.append_as_leader(sequenced(9, 0, 1, 1), 0, 0).expect("append");
+    let again = fixture.log.append_as_leader(idempotent_batch(9, 0, 1, 1), 0, 0).expect("append");
     assert!(again.duplicate);
     assert_eq!(again.base_offset, 1);
     assert!(matches!(
-        fixture.log.append_as_leader(sequenced(9, 0, 6, 1), 0, 0),
+        fixture.log.append_as_leader(idempotent_batch(9, 0, 6, 1), 0, 0),
         Err(AppendError::OutOfOrderSequence(_))
     ));
-    fixture.log.append_as_leader(sequenced(9, 1, 0, 1), 0, 0).expect("a new epoch begins at 0");
+    fixture
+        .log
+        .append_as_leader(idempotent_batch(9, 1, 0, 1), 0, 0)
+        .expect("a new epoch begins at 0");
     assert!(matches!(
-        fixture.log.append_as_leader(sequenced(9, 0, 4, 1), 0, 0),
+        fixture.log.append_as_leader(idempotent_batch(9, 0, 4, 1), 0, 0),
         Err(AppendError::InvalidProducerEpoch(_))
     ));
     assert_eq!(fixture.log.log_end_offset(), 5);
@@ -73,7 +76,7 @@ fn a_follower_replicates_records_and_leader_epochs() {
     let mut leader = Fixture::new(LogConfig::KAFKA, 1 << 20);
     let mut follower = Fixture::new(LogConfig::KAFKA, 1 << 20);
     for epoch in [1, 1, 4] {
-        leader.log.append_as_leader(produced(2), epoch, 0).expect("append");
+        leader.log.append_as_leader(produced_batch(2), epoch, 0).expect("append");
     }
     for chunk in leader.log.read(0, 1 << 20, 6, true).expect("plan").execute().expect("read") {
         follower.log.append_as_follower(chunk, 0).expect("append");
@@ -81,7 +84,7 @@ fn a_follower_replicates_records_and_leader_epochs() {
     assert_eq!(read_all(&follower.log), read_all(&leader.log));
     assert_eq!(follower.log.leader_epochs(), leader.log.leader_epochs());
     assert_eq!(follower.log.end_offset_for_epoch(2), (1, 4));
-    assert_eq!(follower.log.truncate_to(4, Reason::Diverged).expect("truncate"), 4);
+    assert_eq!(follower.log.truncate_to(4, RemovalReason::Diverged).expect("truncate"), 4);
     assert_eq!(follower.log.last_epoch(), Some(1));
     assert_eq!(read_all(&follower.log), read_all(&leader.log)[..4]);
 }
@@ -89,10 +92,10 @@ fn a_follower_replicates_records_and_leader_epochs() {
 #[test]
 fn truncating_at_the_log_end_removes_an_empty_leader_epoch() {
     let mut fixture = Fixture::new(LogConfig::KAFKA, 1 << 20);
-    fixture.log.append_as_leader(produced(2), 1, 0).expect("append");
+    fixture.log.append_as_leader(produced_batch(2), 1, 0).expect("append");
     fixture.log.assign_leader_epoch(3, 2);
     assert_eq!(fixture.log.last_epoch(), Some(3));
-    assert_eq!(fixture.log.truncate_to(2, Reason::Diverged).expect("truncate"), 2);
+    assert_eq!(fixture.log.truncate_to(2, RemovalReason::Diverged).expect("truncate"), 2);
     assert_eq!(fixture.log.last_epoch(), Some(1));
     assert_eq!(fixture.log.log_end_offset(), 2);
 }

@@ -8,12 +8,13 @@ use std::path::Path;
 
 use bytes::Bytes;
 use partition_log::{
-    CleanError, CleanStatistics, Log, LogConfig, OffsetMap, Reason, Recovery, Shared,
+    CleanError, CleanStatistics, Log, LogConfig, OffsetMap, RecoveryOptions, RemovalReason,
+    SharedLogResources,
 };
 use proptest::prelude::*;
 use records::{BatchBuilder, Codec, Record};
 
-use crate::support::{Fixture, keyed, read_all, run_cleaning, temporary_directory};
+use crate::support::{Fixture, keyed_batch, read_all, run_cleaning, temporary_directory};
 
 const DELETE_RETENTION_MS: i64 = 1000;
 
@@ -191,20 +192,20 @@ proptest! {
 }
 
 /// An uncleaned log with many versions of a few keys.
-fn dirty() -> Fixture {
+fn dirty_log() -> Fixture {
     let mut fixture = Fixture::new(config(), 0);
     for round in 0..60 {
         let key = format!("key-{}", round % 7);
-        let record_set = keyed(&[(key.as_bytes(), Some(b"some value or other"))], round);
+        let record_set = keyed_batch(&[(key.as_bytes(), Some(b"some value or other"))], round);
         fixture.log.append_as_leader(record_set, 0, 0).expect("append");
     }
-    assert!(fixture.log.segments() > 3);
+    assert!(fixture.log.segment_count() > 3);
     fixture
 }
 
 #[test]
 fn the_dirty_ratio_and_compaction_lags_decide_when_to_clean() {
-    let mut fixture = dirty();
+    let mut fixture = dirty_log();
     let end = fixture.log.log_end_offset();
     let active = fixture.log.active_base_offset();
     let all = fixture.log.cleanable(end, 0).expect("cleanable");
@@ -218,14 +219,14 @@ fn the_dirty_ratio_and_compaction_lags_decide_when_to_clean() {
     assert_eq!(nothing.dirty_bytes, 0);
     assert!(!nothing.is_due(&config()));
     // A cleaner offset beyond the log end offset is stale and must be ignored.
-    let stale = Recovery { cleaned_offset: Some(1000), ..Recovery::default() };
-    for (fixture, cleaned_offset) in [(&mut fixture, active), (&mut dirty(), 0)] {
+    let stale = RecoveryOptions { cleaned_offset: Some(1000), ..RecoveryOptions::default() };
+    for (fixture, cleaned_offset) in [(&mut fixture, active), (&mut dirty_log(), 0)] {
         let log = fixture.open(stale);
         assert_eq!(log.cleanable(end, 0).expect("cleanable").first_dirty_offset, cleaned_offset);
         assert_eq!(log.compaction_offsets().compacted, cleaned_offset);
     }
 
-    let fixture = &mut dirty();
+    let fixture = &mut dirty_log();
     fixture.log.update_config(LogConfig { min_compaction_lag_ms: 100, ..config() });
     let lagging = fixture.log.cleanable(end, 120).expect("cleanable");
     assert!(lagging.first_uncleanable_offset < active && lagging.first_uncleanable_offset > 0);
@@ -239,7 +240,7 @@ fn the_dirty_ratio_and_compaction_lags_decide_when_to_clean() {
 /// Covers a high watermark that stalls inside a sealed segment, as when a follower is down.
 #[test]
 fn a_segment_containing_the_high_watermark_is_not_cleaned_repeatedly() {
-    let mut fixture = dirty();
+    let mut fixture = dirty_log();
     let stable_offset = fixture.log.active_base_offset() - 1;
     let before = fixture.log.cleanable(stable_offset, 0).expect("cleanable");
     assert!(before.is_due(&config()));
@@ -252,37 +253,37 @@ fn a_segment_containing_the_high_watermark_is_not_cleaned_repeatedly() {
 
 #[test]
 fn records_appended_after_a_truncation_are_dirty() {
-    let mut fixture = dirty();
+    let mut fixture = dirty_log();
     let cleaned_offset = clean(&mut fixture.log, 0);
     assert!(cleaned_offset > 20);
-    let truncated = fixture.log.truncate_to(20, Reason::Diverged).expect("truncate");
+    let truncated = fixture.log.truncate_to(20, RemovalReason::Diverged).expect("truncate");
     for _ in 0..60 {
-        let record_set = keyed(&[(b"key-0", Some(b"some value or other"))], 0);
+        let record_set = keyed_batch(&[(b"key-0", Some(b"some value or other"))], 0);
         fixture.log.append_as_leader(record_set, 1, 0).expect("append");
     }
     let end = fixture.log.flush().expect("flush");
     assert_eq!(fixture.log.cleanable(end, 0).expect("cleanable").first_dirty_offset, truncated);
     // Simulate a crash before the checkpoints reflect the truncation.
-    let checkpoints = Recovery {
+    let checkpoints = RecoveryOptions {
         recovery_point: cleaned_offset,
         cleaned_offset: Some(cleaned_offset),
-        ..Recovery::default()
+        ..RecoveryOptions::default()
     };
     let cleanable = fixture.open(checkpoints).cleanable(end, 0).expect("cleanable");
     assert_eq!(cleanable.first_dirty_offset, truncated);
 }
 
 #[test]
-fn segments_that_shrink_are_joined() {
-    let mut fixture = dirty();
-    let before = (fixture.log.segments(), fixture.log.size_bytes());
+fn segments_that_shrink_are_merged() {
+    let mut fixture = dirty_log();
+    let before = (fixture.log.segment_count(), fixture.log.size_bytes());
     clean(&mut fixture.log, 0);
-    assert_eq!(fixture.log.segments(), before.0, "they were full, each on its own");
+    assert_eq!(fixture.log.segment_count(), before.0, "they were full, each on its own");
     assert!(fixture.log.size_bytes() < before.1 / 2);
-    let record_set = keyed(&[(b"other", Some(&[b'x'; 1400]))], 0);
+    let record_set = keyed_batch(&[(b"other", Some(&[b'x'; 1400]))], 0);
     fixture.log.append_as_leader(record_set, 0, 0).expect("append");
     clean(&mut fixture.log, 0);
-    assert!(fixture.log.segments() < before.0);
+    assert!(fixture.log.segment_count() < before.0);
     let offsets: Vec<i64> = read_all(&fixture.log).iter().map(|record| record.offset).collect();
     assert_eq!(offsets.len(), 8);
     fixture.reopen_unclean(0);
@@ -299,10 +300,13 @@ fn cleaning_resumes_where_the_offset_map_filled_up() {
             let value = format!("value-{round}");
             let records: Vec<(&[u8], Option<&[u8]>)> =
                 keys.iter().map(|key| (key.as_bytes(), Some(value.as_bytes()))).collect();
-            fixture.log.append_as_leader(keyed(&records, 0), 0, 0).expect("append");
+            fixture.log.append_as_leader(keyed_batch(&records, 0), 0, 0).expect("append");
         }
     }
-    fixture.log.append_as_leader(keyed(&[(b"last", Some(&[0; 49_000]))], 0), 0, 0).expect("append");
+    fixture
+        .log
+        .append_as_leader(keyed_batch(&[(b"last", Some(&[0; 49_000]))], 0), 0, 0)
+        .expect("append");
     let active = fixture.log.active_base_offset();
     let mut checkpoint = None;
     let mut rounds = 0;
@@ -317,8 +321,8 @@ fn cleaning_resumes_where_the_offset_map_filled_up() {
 }
 
 #[test]
-fn a_cleaning_can_be_cancelled_and_leaves_nothing() {
-    let mut fixture = dirty();
+fn a_cancelled_cleaning_leaves_no_files() {
+    let mut fixture = dirty_log();
     let expected = read_all(&fixture.log);
     let cleanable = fixture.log.cleanable(60, 0).expect("cleanable");
     let mut map = OffsetMap::new(0);
@@ -337,19 +341,19 @@ fn a_cleaning_can_be_cancelled_and_leaves_nothing() {
         assert!(matches!(cancelled, Err(CleanError::Cancelled)), "after {steps}");
     }
     assert_eq!(read_all(&fixture.log), expected);
-    assert!(!names(&fixture.directory).iter().any(|name| name.ends_with(".cleaned")));
+    assert!(!file_names(&fixture.directory).iter().any(|name| name.ends_with(".cleaned")));
     let plan = fixture.log.plan_cleaning(cleanable).expect("plan");
     let mut no_throttle = |_| ControlFlow::Continue(());
     let mut cleaning = plan.begin(&mut map, 0, &mut no_throttle).expect("map");
     let cleaned = cleaning.copy_next(&mut no_throttle).expect("copy").expect("a segment");
-    fixture.log.truncate_to(40, Reason::Diverged).expect("truncate");
+    fixture.log.truncate_to(40, RemovalReason::Diverged).expect("truncate");
     let superseded = fixture.log.replace_segments(cleaned);
     assert!(matches!(superseded, Err(CleanError::Superseded)));
     assert_eq!(read_all(&fixture.log), expected[..40]);
-    assert!(!names(&fixture.directory).iter().any(|name| name.ends_with(".cleaned")));
+    assert!(!file_names(&fixture.directory).iter().any(|name| name.ends_with(".cleaned")));
 }
 
-fn names(directory: &Path) -> Vec<String> {
+fn file_names(directory: &Path) -> Vec<String> {
     let entries = fs::read_dir(directory).expect("list");
     let mut names: Vec<String> =
         entries.map(|it| it.expect("entry").file_name().to_string_lossy().into_owned()).collect();
@@ -359,20 +363,20 @@ fn names(directory: &Path) -> Vec<String> {
 
 fn copy(from: &Path, to: &Path) {
     fs::create_dir(to).expect("create");
-    for name in names(from) {
+    for name in file_names(from) {
         fs::copy(from.join(&name), to.join(&name)).expect("copy");
     }
 }
 
 #[test]
 fn a_crash_at_any_rename_of_a_swap_leaves_a_consistent_log() {
-    let mut fixture = dirty();
+    let mut fixture = dirty_log();
     clean(&mut fixture.log, 0);
     for round in 0..40 {
         let key = format!("key-{}", round % 5);
         fixture
             .log
-            .append_as_leader(keyed(&[(key.as_bytes(), Some(b"new"))], 0), 0, 0)
+            .append_as_leader(keyed_batch(&[(key.as_bytes(), Some(b"new"))], 0), 0, 0)
             .expect("append");
     }
     let end = fixture.log.log_end_offset();
@@ -401,8 +405,9 @@ fn a_crash_at_any_rename_of_a_swap_leaves_a_consistent_log() {
                 fs::rename(directory.join(from), directory.join(to)).expect("rename");
             }
             for recovery_point in [0, end] {
-                let recovery = Recovery { recovery_point, ..Recovery::default() };
-                let log = Log::open(&directory, config(), Shared::new(0, 10), recovery, 0);
+                let recovery = RecoveryOptions { recovery_point, ..RecoveryOptions::default() };
+                let log =
+                    Log::open(&directory, config(), SharedLogResources::new(0, 10), recovery, 0);
                 let log = log.unwrap_or_else(|error| panic!("after {stop} renames: {error}"));
                 let found = read_all(&log);
                 assert_eq!(log.log_end_offset(), end);
@@ -421,12 +426,12 @@ fn a_crash_at_any_rename_of_a_swap_leaves_a_consistent_log() {
 /// Returns, in order, the file renames with which the cleaner replaces old segments by compacted
 /// ones. They are derived from the directory's file names before and after compaction.
 fn renames_of_a_swap(directory: &Path, after: &Path) -> Vec<(String, String)> {
-    let all = names(directory);
+    let all = file_names(directory);
     let bases = |suffix: &str| -> Vec<String> {
         all.iter().filter_map(|name| name.strip_suffix(suffix)).map(str::to_owned).collect()
     };
     let (groups, logs) = (bases(".log.cleaned"), bases(".log"));
-    let remaining = names(after);
+    let remaining = file_names(after);
     let mut renames = Vec::new();
     let mut rename = |from: String, to: String| {
         if all.contains(&from)

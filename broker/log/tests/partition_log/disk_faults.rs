@@ -6,35 +6,38 @@ use std::ops::ControlFlow;
 use std::path::Path;
 
 use partition_log::{
-    CleanError, Criticality, DiskSpace, Host, Log, LogConfig, OffsetMap, Recovery, Shared,
+    CleanError, DiskSpace, Host, Log, LogConfig, OffsetMap, RecoveryOptions, Replaceability,
+    SharedLogResources,
 };
 use records::{BatchBuilder, Codec};
 
-use crate::support::{Fixture, MONOTONIC_MS, files_of_kind, keyed, read_all, temporary_directory};
-use crate::transactions::{clean, compacted};
+use crate::support::{
+    Fixture, MONOTONIC_MS, files_with_extension, keyed_batch, read_all, temporary_directory,
+};
+use crate::transactions::{clean, compacted_config};
 
 fn put(log: &mut Log, key: i64, value: Option<&[u8]>) {
-    log.append_as_leader(keyed(&[(key.to_string().as_bytes(), value)], 0), 0, 0).unwrap();
+    log.append_as_leader(keyed_batch(&[(key.to_string().as_bytes(), value)], 0), 0, 0).unwrap();
 }
 
 #[test]
-fn a_compacted_log_ends_where_a_segment_lost_its_unsynced_end() {
-    for criticality in [Criticality::Replaceable, Criticality::Irreplaceable] {
-        let mut fixture = Fixture::new(compacted(1000), 0);
+fn a_compacted_log_is_truncated_where_a_segment_lost_its_unsynced_tail() {
+    for replaceability in [Replaceability::Replaceable, Replaceability::Irreplaceable] {
+        let mut fixture = Fixture::new(compacted_config(1000), 0);
         (0..30).for_each(|key| put(&mut fixture.log, key, Some(b"value")));
-        let path = &files_of_kind(&fixture.directory, "log")[0];
+        let path = &files_with_extension(&fixture.directory, "log")[0];
         let bytes = fs::read(path).unwrap();
         let (third, _) = records::batches(&bytes).nth(2).unwrap().unwrap();
         fs::write(path, &bytes[..third.end]).unwrap();
 
-        let log = fixture.open(Recovery { criticality, ..Recovery::default() });
-        assert_eq!(log.log_end_offset(), 3, "{criticality:?}");
+        let log = fixture.open(RecoveryOptions { replaceability, ..RecoveryOptions::default() });
+        assert_eq!(log.log_end_offset(), 3, "{replaceability:?}");
     }
 }
 
 #[test]
-fn gaps_from_compaction_are_no_loss_even_without_checkpoints() {
-    let mut fixture = Fixture::new(compacted(1000), 0);
+fn compaction_gaps_are_not_treated_as_data_loss_even_without_checkpoints() {
+    let mut fixture = Fixture::new(compacted_config(1000), 0);
     (0..100).for_each(|offset| put(&mut fixture.log, offset % 3, Some(b"value")));
     clean(&mut fixture.log, 100, 0);
     let expected = read_all(&fixture.log);
@@ -43,7 +46,7 @@ fn gaps_from_compaction_are_no_loss_even_without_checkpoints() {
 
 #[test]
 fn the_offset_of_a_removed_tombstone_survives_a_restart() {
-    let mut fixture = Fixture::new(compacted(1000), 0);
+    let mut fixture = Fixture::new(compacted_config(1000), 0);
     put(&mut fixture.log, 0, Some(b"value"));
     put(&mut fixture.log, 0, None);
     for round in 0..2 {
@@ -57,10 +60,10 @@ fn the_offset_of_a_removed_tombstone_survives_a_restart() {
 }
 
 #[test]
-fn a_corrupt_key_supersedes_nothing() {
-    let mut fixture = Fixture::new(compacted(1000), 0);
+fn a_corrupt_key_fails_the_cleaning_instead_of_superseding_a_record() {
+    let mut fixture = Fixture::new(compacted_config(1000), 0);
     (10..50).for_each(|key| put(&mut fixture.log, key, Some(b"value")));
-    let path = &files_of_kind(&fixture.directory, "log")[1];
+    let path = &files_with_extension(&fixture.directory, "log")[1];
     let mut bytes = fs::read(path).unwrap();
     let value = bytes.windows(5).position(|it| it == b"value").unwrap();
     bytes[value - 3..value - 1].copy_from_slice(b"10");
@@ -84,16 +87,18 @@ fn small_disk(directory: &Path) -> io::Result<DiskSpace> {
 #[test]
 fn a_log_that_takes_80_percent_of_its_disk_is_compacted() {
     let root = temporary_directory();
-    let shared = Shared::on_host(Host { disk_space: small_disk, ..Host::REAL }, 0, 100);
+    let shared = SharedLogResources::on_host(Host { disk_space: small_disk, ..Host::REAL }, 0, 100);
     let directory = root.path().join("topic-0");
-    let mut log = Log::open(&directory, compacted(5000), shared, Recovery::default(), 0).unwrap();
+    let mut log =
+        Log::open(&directory, compacted_config(5000), shared, RecoveryOptions::default(), 0)
+            .unwrap();
     while log.size_bytes() < DISK_BYTES * 8 / 10 {
         let key = log.log_end_offset() % 250;
         put(&mut log, key, Some(&[0; 200]));
     }
     // Allow segments larger than the disk. The cleaner must still merge only as many segments as
     // fit into the free space.
-    log.update_config(compacted(1 << 30));
+    log.update_config(compacted_config(1 << 30));
     let before = log.size_bytes();
 
     let plan = log.plan_cleaning(log.cleanable(log.log_end_offset(), 0).unwrap()).unwrap();
@@ -111,14 +116,14 @@ fn a_log_that_takes_80_percent_of_its_disk_is_compacted() {
 }
 
 #[test]
-fn a_batch_that_an_earlier_limit_admitted_is_compacted() {
+fn a_batch_accepted_under_a_higher_size_limit_is_still_compacted() {
     let mut fixture =
-        Fixture::new(LogConfig { max_message_bytes: 2 << 20, ..compacted(1 << 20) }, 0);
+        Fixture::new(LogConfig { max_message_bytes: 2 << 20, ..compacted_config(1 << 20) }, 0);
     let mut builder = BatchBuilder::new(0);
     builder.compression = Codec::Lz4;
     builder.push_next(0, Some(b"1"), Some(&vec![0; 65 << 20]));
     fixture.log.append_as_leader(builder.build().unwrap(), 0, 0).unwrap();
-    fixture.log.update_config(compacted(1000));
+    fixture.log.update_config(compacted_config(1000));
     (0..30).for_each(|_| put(&mut fixture.log, 1, Some(b"value")));
 
     clean(&mut fixture.log, 31, 0);
@@ -128,7 +133,7 @@ fn a_batch_that_an_earlier_limit_admitted_is_compacted() {
 #[test]
 fn flush_ms_does_not_depend_on_the_wall_clock() {
     let mut fixture = Fixture::new(LogConfig { flush_ms: 500, ..LogConfig::KAFKA }, 0);
-    fixture.log.append_as_leader(keyed(&[(b"key", None)], 0), 0, 1_800_000).unwrap();
+    fixture.log.append_as_leader(keyed_batch(&[(b"key", None)], 0), 0, 1_800_000).unwrap();
     MONOTONIC_MS.set(499);
     assert!(!fixture.log.flush_is_due());
     MONOTONIC_MS.set(500);

@@ -7,10 +7,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use partition_log::{LogConfig, OffsetMap, Reason};
+use partition_log::{LogConfig, OffsetMap, RemovalReason};
 use records::{BatchBuilder, Codec, TimestampType};
 
-use crate::support::{Fixture, batch, keyed, sequenced};
+use crate::support::{Fixture, batch, idempotent_batch, keyed_batch};
 
 /// Files of a directory that end with the suffix, in order.
 fn files(directory: &Path, suffix: &str) -> Vec<PathBuf> {
@@ -23,7 +23,7 @@ fn files(directory: &Path, suffix: &str) -> Vec<PathBuf> {
 
 /// Whether the offsets of a log have gaps.
 #[derive(Clone, Copy, PartialEq)]
-enum Offsets {
+enum OffsetLayout {
     Consecutive,
     Compacted,
 }
@@ -45,7 +45,7 @@ fn kafka_libs() -> PathBuf {
 }
 
 /// Runs DumpLogSegments, which must succeed and report no problem on stderr.
-fn dump(files: &[PathBuf], arguments: &[&str], offsets: Offsets) -> String {
+fn dump(files: &[PathBuf], arguments: &[&str], offsets: OffsetLayout) -> String {
     assert!(!files.is_empty());
     let libs = kafka_libs();
     let names: Vec<_> = files.iter().map(|path| path.to_string_lossy()).collect();
@@ -68,7 +68,7 @@ fn dump(files: &[PathBuf], arguments: &[&str], offsets: Offsets) -> String {
     let complaint = |line: &&str| match line.trim_start() {
         line if line.starts_with("Non-consecutive offsets in") => false,
         line if line.contains(" is followed by ") => {
-            offsets == Offsets::Consecutive && !line.starts_with("-1 ")
+            offsets == OffsetLayout::Consecutive && !line.starts_with("-1 ")
         }
         // Ignore the warning that DumpLogSegments prints because its logger has no configuration.
         line => !line.contains("Reconfiguration") && !line.contains("logger"),
@@ -81,7 +81,7 @@ fn dump(files: &[PathBuf], arguments: &[&str], offsets: Offsets) -> String {
 }
 
 /// Runs DumpLogSegments' checks on all segments, snapshots and indexes of the log.
-fn check(directory: &Path, batches: usize, offsets: Offsets) {
+fn check(directory: &Path, batches: usize, offsets: OffsetLayout) {
     let contents = [files(directory, ".log"), files(directory, ".snapshot")].concat();
     let logs = dump(&contents, &["--deep-iteration", "--print-data-log"], offsets);
     assert_eq!(logs.matches("isvalid: true").count(), batches, "{logs}");
@@ -115,24 +115,30 @@ fn kafka_reads_segments_indexes_and_snapshots() {
         let epoch = round as i32 / 10;
         fixture.log.append_as_leader(record_set.into(), epoch, 30_000).expect("append");
         let sequence = round as i32 * 2;
-        fixture.log.append_as_leader(sequenced(77, 0, sequence, 2), epoch, 0).expect("append");
+        fixture
+            .log
+            .append_as_leader(idempotent_batch(77, 0, sequence, 2), epoch, 0)
+            .expect("append");
         batches += 3;
     }
     // While the log is open, its active index lags behind, which DumpLogSegments must accept.
-    check(&fixture.directory, batches, Offsets::Consecutive);
+    check(&fixture.directory, batches, OffsetLayout::Consecutive);
     fixture.log.close().expect("close");
-    check(&fixture.directory, batches, Offsets::Consecutive);
+    check(&fixture.directory, batches, OffsetLayout::Consecutive);
     // Truncate the log and append again.
     let end = fixture.log.log_end_offset();
     fixture.reopen_clean();
-    assert_eq!(fixture.log.truncate_to(end - 2, Reason::Diverged).expect("truncate"), end - 2);
+    assert_eq!(
+        fixture.log.truncate_to(end - 2, RemovalReason::Diverged).expect("truncate"),
+        end - 2
+    );
     fixture.log.append_as_leader(batch(50, 100_000), 7, 100_000).expect("append");
     fixture.log.close().expect("close");
-    check(&fixture.directory, batches, Offsets::Consecutive);
+    check(&fixture.directory, batches, OffsetLayout::Consecutive);
     // Recovery after an unclean shutdown rebuilds the indexes and snapshots.
     fixture.reopen_unclean(0);
     fixture.log.close().expect("close");
-    check(&fixture.directory, batches, Offsets::Consecutive);
+    check(&fixture.directory, batches, OffsetLayout::Consecutive);
 }
 
 #[test]
@@ -144,9 +150,9 @@ fn kafka_reads_batches_with_log_append_time() {
         assert_eq!(appended.log_append_time_ms, 1000 + round);
     }
     fixture.log.close().expect("close");
-    check(&fixture.directory, 40, Offsets::Consecutive);
+    check(&fixture.directory, 40, OffsetLayout::Consecutive);
     let dumped =
-        dump(&files(&fixture.directory, ".log"), &["--deep-iteration"], Offsets::Consecutive);
+        dump(&files(&fixture.directory, ".log"), &["--deep-iteration"], OffsetLayout::Consecutive);
     assert!(dumped.contains("LogAppendTime: 1039"), "{dumped}");
 }
 
@@ -162,7 +168,10 @@ fn kafka_reads_compacted_segments() {
             _ => (b"other", Some(b"x")),
         };
         let records = [(key.as_bytes(), value.as_deref()), other];
-        fixture.log.append_as_leader(keyed(&records, round * 1000), 0, 60_000).expect("append");
+        fixture
+            .log
+            .append_as_leader(keyed_batch(&records, round * 1000), 0, 60_000)
+            .expect("append");
     }
     let log = &mut fixture.log;
     let cleanable = log.cleanable(log.log_end_offset(), 100_000).expect("cleanable");
@@ -170,9 +179,9 @@ fn kafka_reads_compacted_segments() {
     crate::support::run_cleaning(log, plan, &mut OffsetMap::new(0), 100_000);
     log.close().expect("close");
     let dumped =
-        dump(&files(&fixture.directory, ".log"), &["--deep-iteration"], Offsets::Compacted);
+        dump(&files(&fixture.directory, ".log"), &["--deep-iteration"], OffsetLayout::Compacted);
     let batches = dumped.matches("isvalid: true").count();
     assert!(batches < 60, "{dumped}");
     assert!(dumped.contains("deleteHorizonMs: OptionalLong["), "{dumped}");
-    check(&fixture.directory, batches, Offsets::Compacted);
+    check(&fixture.directory, batches, OffsetLayout::Compacted);
 }

@@ -4,21 +4,23 @@ use std::fs;
 
 use std::path::Path;
 
-use partition_log::{Log, LogConfig, LogError, OffsetMap, Recovery, Shared, find_legacy_segment};
+use partition_log::{
+    Log, LogConfig, LogError, OffsetMap, RecoveryOptions, SharedLogResources, find_legacy_segment,
+};
 
-use crate::support::{keyed, produced, read_all, temporary_directory};
+use crate::support::{keyed_batch, produced_batch, read_all, temporary_directory};
 
 const SEGMENT: &str = "00000000000000000000.log";
 /// A message in format v1 without a key, with the value `old`.
 const V1_MESSAGE: &[u8] = b"\0\0\0\0\0\0\0\0\0\0\0\x19\x98\x0f\xaa\x1f\x01\0\0\0\0\0\0\0\0\0\xff\xff\xff\xff\0\0\0\x03old";
 
 fn open_unclean(directory: &Path, config: LogConfig) -> Result<Log, LogError> {
-    Log::open(directory, config, Shared::new(0, 4), Recovery::default(), 0)
+    Log::open(directory, config, SharedLogResources::new(0, 4), RecoveryOptions::default(), 0)
 }
 
 #[test]
 fn old_message_formats_are_distinguished_from_corruption() {
-    let mut wrong_magic = produced(1).to_vec();
+    let mut wrong_magic = produced_batch(1).to_vec();
     wrong_magic[16] = 1;
     for name in [SEGMENT, "00000000000000000700.log"] {
         let directory = temporary_directory();
@@ -27,7 +29,7 @@ fn old_message_formats_are_distinguished_from_corruption() {
             find_legacy_segment(directory.path()).unwrap().map(|it| it.magic)
         };
         assert_eq!(magic_of(V1_MESSAGE), Some(1));
-        for other in [&[][..], &[0; 100], &wrong_magic, &produced(1), &V1_MESSAGE[..30]] {
+        for other in [&[][..], &[0; 100], &wrong_magic, &produced_batch(1), &V1_MESSAGE[..30]] {
             assert_eq!(magic_of(other), None);
         }
     }
@@ -36,7 +38,7 @@ fn old_message_formats_are_distinguished_from_corruption() {
 #[test]
 fn recovery_does_not_truncate_an_old_message() {
     let directory = temporary_directory();
-    let (path, bytes) = (directory.path().join(SEGMENT), [&produced(1), V1_MESSAGE].concat());
+    let (path, bytes) = (directory.path().join(SEGMENT), [&produced_batch(1), V1_MESSAGE].concat());
     fs::write(&path, &bytes).unwrap();
     let error = open_unclean(directory.path(), LogConfig::KAFKA).map(drop).unwrap_err();
     assert!(error.to_string().contains("message format v1"), "{error}");
@@ -58,7 +60,7 @@ fn disk_reads(work: impl FnOnce()) -> usize {
 fn recovery_reads_the_disk_instead_of_the_page_cache() {
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let (path, value) = (directory.path().join(SEGMENT), vec![7; 1 << 20]);
-    fs::write(&path, keyed(&[(b"key", Some(&value))], 0)).unwrap();
+    fs::write(&path, keyed_batch(&[(b"key", Some(&value))], 0)).unwrap();
     let file = fs::File::open(&path).unwrap();
     file.sync_all().unwrap();
     rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
@@ -82,7 +84,7 @@ fn flushing_and_compacting_many_segments_needs_few_descriptors() {
     let config = LogConfig { segment_bytes: 100, compact: true, ..LogConfig::KAFKA };
     let mut log = open_unclean(directory.path(), config).unwrap();
     for _ in 0..50 {
-        log.append_as_leader(produced(1), 0, 0).unwrap();
+        log.append_as_leader(produced_batch(1), 0, 0).unwrap();
     }
     let flush = log.plan_flush(50).unwrap().unwrap();
     let cleaning = log.plan_cleaning(log.cleanable(50, 0).unwrap()).unwrap();

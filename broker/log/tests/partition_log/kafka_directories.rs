@@ -9,10 +9,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use partition_log::{Log, LogConfig, Recovery, Shared};
+use partition_log::{Log, LogConfig, RecoveryOptions, SharedLogResources};
 use records::{BatchHeader, TimestampType, batches};
 
-use crate::support::{committed_offsets, files_of_kind, headers, read_all, temporary_directory};
+use crate::support::{
+    committed_offsets, files_with_extension, headers, read_all, temporary_directory,
+};
 
 fn fixture(name: &str) -> PathBuf {
     Path::new("tests/fixtures/kafka-4.3.0").join(name)
@@ -27,9 +29,13 @@ fn open(name: &str, clean_shutdown: bool) -> (Log, tempfile::TempDir) {
         let entry = entry.expect("entry");
         fs::copy(entry.path(), directory.join(entry.file_name())).expect("copy");
     }
-    let recovery =
-        Recovery { recovery_point: 0, log_start_offset: 0, clean_shutdown, ..Recovery::default() };
-    let log = Log::open(&directory, LogConfig::KAFKA, Shared::new(0, 100), recovery, 0);
+    let recovery = RecoveryOptions {
+        recovery_point: 0,
+        log_start_offset: 0,
+        clean_shutdown,
+        ..RecoveryOptions::default()
+    };
+    let log = Log::open(&directory, LogConfig::KAFKA, SharedLogResources::new(0, 100), recovery, 0);
     (log.expect("open"), root)
 }
 
@@ -160,16 +166,17 @@ fn producers_are_the_same_from_the_snapshot_and_from_the_log() {
             fs::remove_file(path).expect("remove");
         }
     }
-    let recovery = Recovery {
+    let recovery = RecoveryOptions {
         recovery_point: 0,
         log_start_offset: 0,
         clean_shutdown: true,
-        ..Recovery::default()
+        ..RecoveryOptions::default()
     };
     let directory = replayed.directory().to_owned();
     drop(replayed);
     replayed =
-        Log::open(&directory, LogConfig::KAFKA, Shared::new(0, 100), recovery, 0).expect("open");
+        Log::open(&directory, LogConfig::KAFKA, SharedLogResources::new(0, 100), recovery, 0)
+            .expect("open");
     let summary = |log: &Log| -> BTreeMap<i64, _> {
         log.producers()
             .map(|(id, it)| {
@@ -186,10 +193,10 @@ fn producers_are_the_same_from_the_snapshot_and_from_the_log() {
 fn appends_continue_at_the_end_of_a_kafka_log() {
     let (mut log, _root) = open("mixed-0", true);
     assert_eq!(log.log_end_offset(), 143);
-    assert_eq!(log.segments(), 5);
+    assert_eq!(log.segment_count(), 5);
     assert_eq!(log.last_epoch(), Some(0));
     assert!(log.topic_id().is_some());
-    let appended = log.append_as_leader(crate::support::produced(2), 1, 0).expect("append");
+    let appended = log.append_as_leader(crate::support::produced_batch(2), 1, 0).expect("append");
     assert_eq!(appended.base_offset, 143);
     let chunks = log.read(142, 1 << 20, 145, true).expect("plan").execute().expect("read");
     assert_eq!(headers(&chunks).len(), 2);
@@ -212,7 +219,7 @@ fn committed_records_are_those_that_kafka_served() {
 #[test]
 fn a_follower_writes_the_same_transaction_index_as_kafka() {
     let entries = |directory: &Path| -> Vec<u8> {
-        files_of_kind(directory, "txnindex")
+        files_with_extension(directory, "txnindex")
             .iter()
             .flat_map(|it| fs::read(it).expect("read"))
             .collect()

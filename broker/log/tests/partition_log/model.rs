@@ -4,7 +4,7 @@
 use std::fs::OpenOptions;
 
 use bytes::Bytes;
-use partition_log::{LogConfig, ReadError, Reason, Recovery};
+use partition_log::{LogConfig, ReadError, RecoveryOptions, RemovalReason};
 use proptest::prelude::*;
 use records::{BatchBuilder, Codec, Record, RecordIter, batches};
 
@@ -77,9 +77,8 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A batch that should be in the log.
 #[derive(Clone, Debug)]
-struct Known {
+struct ExpectedBatch {
     base_offset: i64,
     last_offset: i64,
     bytes: usize,
@@ -88,7 +87,7 @@ struct Known {
 
 struct Model {
     fixture: Fixture,
-    batches: Vec<Known>,
+    batches: Vec<ExpectedBatch>,
     start: i64,
     end: i64,
     epoch: i32,
@@ -139,11 +138,11 @@ impl Model {
         builder
     }
 
-    fn share(&self, share: u8) -> i64 {
+    fn offset_at_fraction(&self, share: u8) -> i64 {
         self.start + (self.end - self.start) * i64::from(share) / 255
     }
 
-    fn learn(&mut self, record_set: &Bytes, from: i64) {
+    fn expect_batches(&mut self, record_set: &Bytes, from: i64) {
         let mut base = from;
         for batch in batches(record_set) {
             let (range, header) = batch.expect("whole");
@@ -154,7 +153,12 @@ impl Model {
             let shift = base_offset - header.base_offset;
             records.iter_mut().for_each(|record| record.offset += shift);
             let last_offset = header.last_offset() + shift;
-            self.batches.push(Known { base_offset, last_offset, bytes: range.len(), records });
+            self.batches.push(ExpectedBatch {
+                base_offset,
+                last_offset,
+                bytes: range.len(),
+                records,
+            });
             base = last_offset + 1;
         }
         self.end = base;
@@ -177,7 +181,7 @@ impl Model {
                 let appended =
                     log.append_as_leader(record_set.clone(), self.epoch, 0).expect("append");
                 assert_eq!(appended.base_offset, self.end);
-                self.learn(&record_set, self.end);
+                self.expect_batches(&record_set, self.end);
                 assert_eq!(appended.last_offset + 1, self.end);
             }
             Step::Follow { gap, records } => {
@@ -189,12 +193,13 @@ impl Model {
                 let whole = Bytes::from(record_set.clone());
                 record_set.extend_from_slice(&whole[..whole.len() / 2]);
                 self.fixture.log.append_as_follower(record_set.into(), 0).expect("append");
-                self.learn(&whole, base);
+                self.expect_batches(&whole, base);
             }
             Step::Truncate { share } => {
-                let to = self.share(share);
-                let end = self.fixture.log.truncate_to(to, Reason::Diverged).expect("truncate");
-                self.forget_from(to);
+                let to = self.offset_at_fraction(share);
+                let end =
+                    self.fixture.log.truncate_to(to, RemovalReason::Diverged).expect("truncate");
+                self.truncate_expected(to);
                 let straddled = self.end.min(to);
                 assert!(end <= straddled, "the log ends at {end}, beyond {straddled}");
                 assert!(self.batches.last().is_none_or(|last| last.last_offset < end));
@@ -205,17 +210,17 @@ impl Model {
                 let at = self.end + i64::from(gap);
                 self.fixture
                     .log
-                    .truncate_fully_and_start_at(at, Reason::LeaderLogStart)
+                    .truncate_fully_and_start_at(at, RemovalReason::LeaderLogStart)
                     .expect("truncate");
                 self.batches.clear();
                 (self.start, self.end) = (at, at);
             }
             Step::AdvanceStart { share } => {
-                let to = self.share(share);
+                let to = self.offset_at_fraction(share);
                 let moved = self
                     .fixture
                     .log
-                    .advance_log_start_offset(to, Reason::DeleteRecords)
+                    .advance_log_start_offset(to, RemovalReason::DeleteRecords)
                     .expect("advance");
                 assert_eq!(moved, to > self.start);
                 self.start = self.start.max(to);
@@ -242,11 +247,13 @@ impl Model {
                 let log = &mut self.fixture.log;
                 if let Some(plan) = log.plan_flush(log.active_base_offset()).expect("plan") {
                     plan.execute().expect("sync");
-                    log.flushed(&plan);
+                    log.on_flushed(&plan);
                 }
                 assert!(log.recovery_point() >= log.active_base_offset().min(self.end));
             }
-            Step::Read { share, bytes_max } => self.read(self.share(share), bytes_max.into()),
+            Step::Read { share, bytes_max } => {
+                self.read(self.offset_at_fraction(share), bytes_max.into())
+            }
             Step::Close => {
                 self.fixture.reopen_clean();
                 self.end = self.end_on_disk();
@@ -271,12 +278,12 @@ impl Model {
     fn write_checkpoint(&mut self) {
         let log = &mut self.fixture.log;
         self.checkpoint = log.recovery_point();
-        if let Some(truncations) = log.corrects_checkpoints() {
-            log.checkpointed(truncations).expect("write");
+        if let Some(truncations) = log.pending_checkpoint_correction() {
+            log.on_checkpoints_written(truncations).expect("write");
         }
     }
 
-    fn forget_from(&mut self, offset: i64) {
+    fn truncate_expected(&mut self, offset: i64) {
         self.batches.retain(|batch| batch.last_offset < offset);
     }
 
@@ -351,7 +358,7 @@ impl Model {
             end = batch.last_offset + 1;
         }
         if let Some(offset) = forgotten {
-            self.forget_from(offset);
+            self.truncate_expected(offset);
             self.batches.retain(|batch| batch.base_offset < offset);
         }
         self.reopen(end);
@@ -373,13 +380,13 @@ impl Model {
     }
 
     fn reopen(&mut self, end: i64) {
-        let recovery = Recovery {
+        let recovery = RecoveryOptions {
             recovery_point: self.checkpoint,
             log_start_offset: self.start,
             clean_shutdown: false,
             // Mark the log as compacted, so that recovery accepts its offset gaps.
             cleaned_offset: Some(0),
-            ..Recovery::default()
+            ..RecoveryOptions::default()
         };
         self.fixture.open(recovery);
         if end < self.start {
@@ -397,11 +404,11 @@ impl Model {
                 std::fs::remove_file(path).expect("remove");
             }
         }
-        let recovery = Recovery {
+        let recovery = RecoveryOptions {
             recovery_point: self.end,
             log_start_offset: self.start,
             clean_shutdown: true,
-            ..Recovery::default()
+            ..RecoveryOptions::default()
         };
         self.fixture.open(recovery);
         self.end = self.end_on_disk();

@@ -4,25 +4,26 @@ use std::fs;
 use std::path::PathBuf;
 
 use partition_log::{
-    AppendError, Criticality, Log, LogConfig, LogError, ReadError, Reason, Recovery, Shared,
+    AppendError, Log, LogConfig, LogError, ReadError, RecoveryOptions, RemovalReason,
+    Replaceability, SharedLogResources,
 };
 use proptest::prelude::*;
 use records::batches;
 use uuid::Uuid;
 
-use crate::support::{Fixture, batch, read_all, sequenced};
+use crate::support::{Fixture, batch, idempotent_batch, read_all};
 
 fn config() -> LogConfig {
     LogConfig { segment_bytes: 1500, index_interval_bytes: 200, ..LogConfig::KAFKA }
 }
 
 /// Builds a log with several segments, two leader epochs and one idempotent producer.
-fn filled() -> Fixture {
+fn filled_log() -> Fixture {
     let mut fixture = Fixture::new(config(), 0);
     fixture.log.assign_topic_id(Uuid::from_u128(7)).expect("assign");
     for round in 0..20 {
         let record_set = match round % 3 {
-            0 => sequenced(3, 0, round / 3 * 2, 2),
+            0 => idempotent_batch(3, 0, round / 3 * 2, 2),
             _ => batch(3, i64::from(round) * 100),
         };
         fixture.log.append_as_leader(record_set, round / 8, 0).expect("append");
@@ -37,8 +38,13 @@ fn files(fixture: &Fixture) -> Vec<PathBuf> {
     files
 }
 
-fn unclean(recovery_point: i64) -> Recovery {
-    Recovery { recovery_point, log_start_offset: 0, clean_shutdown: false, ..Recovery::default() }
+fn unclean_recovery(recovery_point: i64) -> RecoveryOptions {
+    RecoveryOptions {
+        recovery_point,
+        log_start_offset: 0,
+        clean_shutdown: false,
+        ..RecoveryOptions::default()
+    }
 }
 
 /// Reads to the log end or the first error, and asserts that every returned batch has a valid CRC.
@@ -134,11 +140,11 @@ proptest! {
         clean_shutdown in any::<bool>(),
         recovery_point in 0i64..60,
     ) {
-        let mut fixture = filled();
+        let mut fixture = filled_log();
         fixture.log.close().expect("close");
         corruptions.iter().for_each(|corruption| inject(&fixture, corruption));
-        let recovery = Recovery { recovery_point, log_start_offset: 0, clean_shutdown, ..Recovery::default() };
-        let shared = Shared::new(1 << 16, 10);
+        let recovery = RecoveryOptions { recovery_point, log_start_offset: 0, clean_shutdown, ..RecoveryOptions::default() };
+        let shared = SharedLogResources::new(1 << 16, 10);
         let opened = Log::open(&fixture.directory, config(), shared, recovery, 0);
         if let Ok(mut log) = opened {
             let _ = read_valid_batches(&log);
@@ -146,7 +152,7 @@ proptest! {
             let _ = log.offset_of_max_timestamp(60).and_then(|search| search.execute());
             let _ = log.end_offset_for_epoch(1);
             if log.append_as_leader(batch(2, 0), 9, 0).is_ok() {
-                let _ = log.truncate_to(log.log_end_offset() / 2, Reason::Diverged);
+                let _ = log.truncate_to(log.log_end_offset() / 2, RemovalReason::Diverged);
             }
             let _ = log.delete_old_segments(1 << 40, 10);
             let _ = log.close();
@@ -156,7 +162,7 @@ proptest! {
 
 #[test]
 fn recovery_starts_at_the_recovery_point() {
-    let mut fixture = filled();
+    let mut fixture = filled_log();
     let expected = read_all(&fixture.log);
     let first = files(&fixture).into_iter().find(|it| it.extension().is_some_and(|x| x == "log"));
     let first = first.expect("a log file");
@@ -165,7 +171,7 @@ fn recovery_starts_at_the_recovery_point() {
     fs::write(&first, bytes).expect("write");
     let recovery_point = fixture.log.active_base_offset();
     // Recovery does not scan flushed segments, so only a read detects the corruption.
-    fixture.open(unclean(recovery_point));
+    fixture.open(unclean_recovery(recovery_point));
     let error = fixture.log.read(0, 100, 10, true).expect("plan").execute().expect_err("damaged");
     match error {
         ReadError::Corrupt { path, position, .. } => assert_eq!((path, position), (first, 0)),
@@ -177,15 +183,15 @@ fn recovery_starts_at_the_recovery_point() {
 
 /// Returns a log whose second batch (offsets 2 to 4) is corrupt at the given byte, the segment's
 /// path, and the position of that batch.
-fn corrupted_at(byte: usize) -> (Fixture, PathBuf, u64) {
-    let mut fixture = filled();
+fn log_corrupted_at(byte: usize) -> (Fixture, PathBuf, u64) {
+    let mut fixture = filled_log();
     let first = fixture.directory.join("00000000000000000000.log");
     let mut bytes = fs::read(&first).expect("read");
     let second = records::BatchHeader::parse(&bytes).expect("header").size_bytes();
     bytes[second + byte] ^= 1;
     fs::write(&first, bytes).expect("write");
     let recovery_point = fixture.log.active_base_offset();
-    fixture.open(unclean(recovery_point));
+    fixture.open(unclean_recovery(recovery_point));
     (fixture, first, second as u64)
 }
 
@@ -195,7 +201,7 @@ const CORRUPTED_BYTES: [usize; 3] = [6, 16, 70];
 #[test]
 fn batches_before_a_corrupt_one_are_served_and_the_error_names_file_and_offset() {
     for byte in CORRUPTED_BYTES {
-        let (fixture, file, second) = corrupted_at(byte);
+        let (fixture, file, second) = log_corrupted_at(byte);
         let before = fixture.log.read(0, 1 << 20, 60, true).expect("plan").execute();
         let before = before.expect("the first batch is good").concat();
         assert_eq!(before.len() as u64, second, "byte {byte}");
@@ -214,9 +220,9 @@ fn batches_before_a_corrupt_one_are_served_and_the_error_names_file_and_offset()
 #[test]
 fn a_log_truncated_before_a_corrupt_batch_accepts_appends() {
     for (byte, end) in [(70, 2), (16, 0)] {
-        let (mut fixture, ..) = corrupted_at(byte);
+        let (mut fixture, ..) = log_corrupted_at(byte);
         assert_eq!(fixture.log.truncate_corrupt(3).expect("cut"), end, "byte {byte}");
-        assert_eq!((fixture.log.log_end_offset(), fixture.log.segments()), (end, 1));
+        assert_eq!((fixture.log.log_end_offset(), fixture.log.segment_count()), (end, 1));
         fixture.log.append_as_leader(batch(3, 0), 9, 0).expect("append");
         assert_eq!(fixture.reopen_unclean(0).log_end_offset(), end + 3, "byte {byte}");
         read_all(&fixture.log);
@@ -225,11 +231,17 @@ fn a_log_truncated_before_a_corrupt_batch_accepts_appends() {
 
 #[test]
 fn a_directory_in_place_of_a_segment_is_a_storage_error() {
-    let fixture = filled();
+    let fixture = filled_log();
     let first = fixture.directory.join("00000000000000000000.log");
     fs::remove_file(&first).expect("remove");
     fs::create_dir(&first).expect("create");
-    let rejected = Log::open(&fixture.directory, config(), Shared::new(0, 10), unclean(0), 0);
+    let rejected = Log::open(
+        &fixture.directory,
+        config(),
+        SharedLogResources::new(0, 10),
+        unclean_recovery(0),
+        0,
+    );
     match rejected.expect_err("refused") {
         LogError::Storage(error) => assert_eq!(error.path, first),
         other => panic!("{other}"),
@@ -238,14 +250,14 @@ fn a_directory_in_place_of_a_segment_is_a_storage_error() {
 
 #[test]
 fn recovery_does_not_truncate_flushed_records() {
-    let fixture = filled();
-    let shared = Shared::new(0, 10);
+    let fixture = filled_log();
+    let shared = SharedLogResources::new(0, 10);
     let first = fixture.directory.join("00000000000000000000.log");
     let mut bytes = fs::read(&first).expect("read");
     let second = records::BatchHeader::parse(&bytes).expect("header").size_bytes();
     bytes[second + 70] ^= 1;
     fs::write(&first, &bytes).expect("write");
-    let rejected = Log::open(&fixture.directory, config(), shared.clone(), unclean(20), 0)
+    let rejected = Log::open(&fixture.directory, config(), shared.clone(), unclean_recovery(20), 0)
         .expect_err("refused");
     match rejected {
         LogError::Corrupt { path, position, .. } => {
@@ -255,14 +267,15 @@ fn recovery_does_not_truncate_flushed_records() {
     }
     assert!(fs::read(&first).expect("read") == bytes, "something was changed");
     // If the batch was not flushed, recovery truncates the log before it.
-    let log = Log::open(&fixture.directory, config(), shared, unclean(0), 0).expect("open");
+    let log =
+        Log::open(&fixture.directory, config(), shared, unclean_recovery(0), 0).expect("open");
     assert_eq!(log.log_end_offset(), 2);
-    assert_eq!(log.segments(), 1);
+    assert_eq!(log.segment_count(), 1);
 }
 
 #[test]
-fn a_log_ends_where_a_segment_lost_its_unsynced_end() {
-    let fixture = filled();
+fn a_log_is_truncated_where_a_segment_lost_its_unsynced_tail() {
+    let fixture = filled_log();
     let first = fixture.directory.join("00000000000000000000.log");
     let bytes = fs::read(&first).expect("read");
     let whole: Vec<_> = batches(&bytes).map(|batch| batch.expect("sound")).collect();
@@ -273,16 +286,22 @@ fn a_log_ends_where_a_segment_lost_its_unsynced_end() {
         .expect("open")
         .set_len(last.start as u64)
         .expect("cut");
-    let log =
-        Log::open(&fixture.directory, config(), Shared::new(0, 10), unclean(0), 0).expect("open");
-    assert_eq!((log.log_end_offset(), log.segments()), (header.base_offset, 1));
+    let log = Log::open(
+        &fixture.directory,
+        config(),
+        SharedLogResources::new(0, 10),
+        unclean_recovery(0),
+        0,
+    )
+    .expect("open");
+    assert_eq!((log.log_end_offset(), log.segment_count()), (header.base_offset, 1));
     read_valid_batches(&log).expect("whole");
 }
 
 #[test]
 fn missing_epochs_are_read_from_the_batches() {
     for contents in [None, Some("0\n7\nnonsense\n"), Some("")] {
-        let mut fixture = filled();
+        let mut fixture = filled_log();
         let expected = fixture.log.leader_epochs().to_vec();
         assert_eq!(expected.len(), 3);
         fixture.log.close().expect("close");
@@ -291,11 +310,11 @@ fn missing_epochs_are_read_from_the_batches() {
             None => fs::remove_file(path).expect("remove"),
             Some(contents) => fs::write(path, contents).expect("write"),
         }
-        let recovery = Recovery {
+        let recovery = RecoveryOptions {
             recovery_point: 0,
             log_start_offset: 0,
             clean_shutdown: true,
-            ..Recovery::default()
+            ..RecoveryOptions::default()
         };
         assert_eq!(fixture.open(recovery).leader_epochs(), expected);
     }
@@ -305,32 +324,32 @@ fn missing_epochs_are_read_from_the_batches() {
 /// after another restart.
 #[test]
 fn epochs_lost_in_a_power_failure_are_all_rebuilt() {
-    let mut fixture = filled();
+    let mut fixture = filled_log();
     let expected = fixture.log.leader_epochs().to_vec();
     let recovery_point = fixture.log.flush().expect("flush");
     fs::write(fixture.directory.join("leader-epoch-checkpoint"), "").expect("write");
-    assert_eq!(fixture.open(unclean(recovery_point)).leader_epochs(), expected);
+    assert_eq!(fixture.open(unclean_recovery(recovery_point)).leader_epochs(), expected);
     assert_eq!(fixture.reopen_clean().log_start_offset(), 0);
 }
 
 #[test]
-fn epochs_above_the_recovery_point_need_no_file() {
-    let mut fixture = filled();
+fn epochs_above_the_recovery_point_are_recovered_without_a_checkpoint() {
+    let mut fixture = filled_log();
     let expected = fixture.log.leader_epochs().to_vec();
     let path = fixture.directory.join("leader-epoch-checkpoint");
     assert!(!path.exists(), "nothing was flushed");
-    assert_eq!(fixture.open(unclean(0)).leader_epochs(), expected);
+    assert_eq!(fixture.open(unclean_recovery(0)).leader_epochs(), expected);
     // A flush must write the leader epoch checkpoint, because recovery does not scan flushed
     // batches for their epochs.
     let recovery_point = fixture.log.flush().expect("flush");
     let written = fs::read_to_string(&path).expect("read");
     assert_eq!(written.lines().nth(1), Some("3"), "{written}");
-    assert_eq!(fixture.open(unclean(recovery_point)).leader_epochs(), expected);
+    assert_eq!(fixture.open(unclean_recovery(recovery_point)).leader_epochs(), expected);
 }
 
 #[test]
 fn a_corrupt_index_does_not_hide_records() {
-    let mut fixture = filled();
+    let mut fixture = filled_log();
     let expected = read_all(&fixture.log);
     fixture.log.close().expect("close");
     for path in files(&fixture) {
@@ -340,18 +359,18 @@ fn a_corrupt_index_does_not_hide_records() {
             fs::write(&path, bytes).expect("write");
         }
     }
-    let recovery = Recovery {
+    let recovery = RecoveryOptions {
         recovery_point: 0,
         log_start_offset: 0,
         clean_shutdown: true,
-        ..Recovery::default()
+        ..RecoveryOptions::default()
     };
     assert_eq!(read_all(fixture.open(recovery)), expected);
 }
 
 #[test]
 fn a_different_topic_id_is_rejected() {
-    let mut fixture = filled();
+    let mut fixture = filled_log();
     fixture.reopen_clean();
     assert_eq!(fixture.log.topic_id(), Some(Uuid::from_u128(7)));
     fixture.log.assign_topic_id(Uuid::from_u128(7)).expect("the same one");
@@ -361,7 +380,7 @@ fn a_different_topic_id_is_rejected() {
 
 #[test]
 fn a_topic_id_lost_in_a_crash_can_be_assigned_again() {
-    let mut fixture = filled();
+    let mut fixture = filled_log();
     fs::write(fixture.directory.join("partition.metadata"), "").expect("write");
     fixture.reopen_clean();
     assert_eq!(fixture.log.topic_id(), None);
@@ -372,10 +391,16 @@ fn a_topic_id_lost_in_a_crash_can_be_assigned_again() {
 
 #[test]
 fn the_error_names_a_file_in_place_of_the_directory() {
-    let fixture = filled();
+    let fixture = filled_log();
     fs::remove_dir_all(&fixture.directory).expect("remove");
     fs::write(&fixture.directory, "no directory").expect("write");
-    let opened = Log::open(&fixture.directory, LogConfig::KAFKA, Shared::new(0, 1), unclean(0), 0);
+    let opened = Log::open(
+        &fixture.directory,
+        LogConfig::KAFKA,
+        SharedLogResources::new(0, 1),
+        unclean_recovery(0),
+        0,
+    );
     let rejected = opened.expect_err("not a directory").to_string();
     assert!(
         rejected.contains(&format!("cannot create {}", fixture.directory.display())),
@@ -385,7 +410,7 @@ fn the_error_names_a_file_in_place_of_the_directory() {
 
 #[test]
 fn files_that_a_deletion_left_are_removed() {
-    let mut fixture = filled();
+    let mut fixture = filled_log();
     let expected = read_all(&fixture.log);
     for name in ["00000000000000000000.log.deleted", "x.log.cleaned", "leader-epoch-checkpoint.tmp"]
     {
@@ -407,7 +432,7 @@ fn a_write_that_cannot_be_undone_takes_the_log_offline() {
     // Replace the segment with `/dev/full`, so that both the append and the truncation that would
     // undo it fail.
     std::os::unix::fs::symlink("/dev/full", &active).expect("link");
-    fixture.open(unclean(0));
+    fixture.open(unclean_recovery(0));
     let failed = fixture.log.append_as_leader(batch(1, 0), 0, 0);
     assert!(matches!(failed, Err(AppendError::Io(_))), "{failed:?}");
     let rejected = fixture.log.append_as_leader(batch(1, 0), 0, 0);
@@ -418,10 +443,10 @@ fn a_write_that_cannot_be_undone_takes_the_log_offline() {
 
 #[test]
 fn a_truncation_overrides_a_stale_recovery_point() {
-    let mut fixture = filled();
+    let mut fixture = filled_log();
     fixture.log.flush().expect("flush");
     let checkpoint = fixture.log.recovery_point();
-    let truncated = fixture.log.truncate_to(20, Reason::Diverged).expect("truncate");
+    let truncated = fixture.log.truncate_to(20, RemovalReason::Diverged).expect("truncate");
     fixture.log.append_as_leader(batch(3, 0), 9, 0).expect("append");
     assert!(fixture.log.log_end_offset() < checkpoint);
     let base = fixture.log.active_base_offset();
@@ -430,7 +455,7 @@ fn a_truncation_overrides_a_stale_recovery_point() {
     fs::OpenOptions::new().write(true).open(&active).expect("open").set_len(len - 1).expect("cut");
     // Recovery must truncate the torn batch, although the stale checkpointed recovery point is
     // above it.
-    assert_eq!(fixture.open(unclean(checkpoint)).log_end_offset(), truncated);
+    assert_eq!(fixture.open(unclean_recovery(checkpoint)).log_end_offset(), truncated);
     // The file that overrides the stale checkpoint must be removed once the checkpoint is
     // rewritten.
     let has_override = |fixture: &Fixture| {
@@ -441,15 +466,16 @@ fn a_truncation_overrides_a_stale_recovery_point() {
     }
     fixture.log.flush().expect("flush");
     assert!(has_override(&fixture));
-    let truncations = fixture.log.corrects_checkpoints().expect("they say more than is true");
-    fixture.log.checkpointed(truncations + 1).expect("write");
+    let truncations =
+        fixture.log.pending_checkpoint_correction().expect("they say more than is true");
+    fixture.log.on_checkpoints_written(truncations + 1).expect("write");
     assert!(has_override(&fixture), "that was about another state of the log");
-    fixture.log.checkpointed(truncations).expect("write");
+    fixture.log.on_checkpoints_written(truncations).expect("write");
     assert!(!has_override(&fixture));
 }
 
 /// Changes one byte of a segment.
-fn flip(fixture: &Fixture, base_offset: i64, at: usize) {
+fn flip_byte(fixture: &Fixture, base_offset: i64, at: usize) {
     let path = fixture.directory.join(format!("{base_offset:020}.log"));
     let mut bytes = fs::read(&path).expect("read");
     bytes[at] ^= 1;
@@ -458,7 +484,7 @@ fn flip(fixture: &Fixture, base_offset: i64, at: usize) {
 
 #[test]
 fn recovery_skips_a_fully_flushed_log() {
-    let mut fixture = filled();
+    let mut fixture = filled_log();
     let (end, active) = (fixture.log.log_end_offset(), fixture.log.active_base_offset());
     crate::support::MONOTONIC_MS.set(1000);
     assert!(fixture.log.needs_full_flush(1000) && !fixture.log.needs_full_flush(1001));
@@ -469,12 +495,12 @@ fn recovery_skips_a_fully_flushed_log() {
     let (expected, epochs): (Vec<_>, _) =
         (producers(&fixture.log), fixture.log.leader_epochs().to_vec());
     // Corrupt a batch that recovery does not scan, so that only a read can detect it.
-    flip(&fixture, active, 70);
-    let log = fixture.open(unclean(end));
+    flip_byte(&fixture, active, 70);
+    let log = fixture.open(unclean_recovery(end));
     assert_eq!((log.log_end_offset(), log.recovery_point()), (end, end));
     assert_eq!((producers(log), log.leader_epochs().to_vec()), (expected, epochs));
     assert!(log.read(active, 100, end, true).expect("plan").execute().is_err());
-    flip(&fixture, active, 70);
+    flip_byte(&fixture, active, 70);
 
     // Recovery scans the batches appended after the full flush, and truncates the torn one.
     for _ in 0..3 {
@@ -485,23 +511,32 @@ fn recovery_skips_a_fully_flushed_log() {
     let path = fixture.directory.join(format!("{:020}.log", fixture.log.active_base_offset()));
     let len = fs::metadata(&path).expect("metadata").len();
     fs::OpenOptions::new().write(true).open(&path).expect("open").set_len(len - 1).expect("cut");
-    assert_eq!(fixture.open(unclean(end)).log_end_offset(), end + 6);
+    assert_eq!(fixture.open(unclean_recovery(end)).log_end_offset(), end + 6);
     assert_eq!(read_all(&fixture.log), expected);
 }
 
 #[test]
 fn an_irreplaceable_log_skips_corrupt_batches_and_reuses_no_offset() {
     for byte in CORRUPTED_BYTES {
-        let mut fixture = filled();
+        let mut fixture = filled_log();
         let expected = read_all(&fixture.log);
         let end = fixture.log.flush().expect("flush");
         fixture.log.close().expect("close");
         let first = fixture.directory.join("00000000000000000000.log");
         let second = records::BatchHeader::parse(&fs::read(first).expect("read")).expect("header");
-        flip(&fixture, 0, second.size_bytes() + byte);
-        let rejected = Log::open(&fixture.directory, config(), Shared::new(0, 10), unclean(20), 0);
+        flip_byte(&fixture, 0, second.size_bytes() + byte);
+        let rejected = Log::open(
+            &fixture.directory,
+            config(),
+            SharedLogResources::new(0, 10),
+            unclean_recovery(20),
+            0,
+        );
         assert!(matches!(rejected, Err(LogError::Corrupt { .. })), "byte {byte}: others have it");
-        let only = Recovery { criticality: Criticality::Irreplaceable, ..unclean(20) };
+        let only = RecoveryOptions {
+            replaceability: Replaceability::Irreplaceable,
+            ..unclean_recovery(20)
+        };
         let log = fixture.open(only);
         assert_eq!(
             (log.first_corrupt_offset(), log.log_end_offset()),
@@ -524,14 +559,15 @@ fn an_irreplaceable_log_skips_corrupt_batches_and_reuses_no_offset() {
 /// because its followers would then truncate those records.
 #[test]
 fn a_leader_candidate_that_lost_its_tail_fails_to_open() {
-    let mut fixture = filled();
+    let mut fixture = filled_log();
     let end = fixture.log.flush().expect("flush");
     let active = fixture.log.active_base_offset();
     fixture.log.close().expect("close");
     fs::write(fixture.directory.join(format!("{active:020}.log")), "").expect("write");
-    let clean = Recovery { clean_shutdown: true, ..unclean(end) };
-    let candidate = Recovery { criticality: Criticality::LeaderCandidate, ..clean };
-    let rejected = Log::open(&fixture.directory, config(), Shared::new(0, 10), candidate, 0);
+    let clean = RecoveryOptions { clean_shutdown: true, ..unclean_recovery(end) };
+    let candidate = RecoveryOptions { replaceability: Replaceability::LeaderCandidate, ..clean };
+    let rejected =
+        Log::open(&fixture.directory, config(), SharedLogResources::new(0, 10), candidate, 0);
     assert!(
         matches!(rejected, Err(LogError::Short { recovery_point, .. }) if recovery_point == end)
     );
@@ -541,18 +577,18 @@ fn a_leader_candidate_that_lost_its_tail_fails_to_open() {
 
 #[test]
 fn a_failed_full_truncation_keeps_a_segment_and_can_be_retried() {
-    let mut fixture = filled();
+    let mut fixture = filled_log();
     let next = fixture.directory.join(format!("{:020}.log", 5000));
     fs::create_dir(&next).expect("create");
     fixture
         .log
-        .truncate_fully_and_start_at(5000, Reason::LeaderLogStart)
+        .truncate_fully_and_start_at(5000, RemovalReason::LeaderLogStart)
         .expect_err("a folder is in the way");
     assert!(fixture.log.has_failed() && fixture.log.active_base_offset() == 5000);
     fs::remove_dir(&next).expect("remove");
     fixture
         .log
-        .truncate_fully_and_start_at(5000, Reason::LeaderLogStart)
+        .truncate_fully_and_start_at(5000, RemovalReason::LeaderLogStart)
         .expect("nothing is in the way");
     assert_eq!(fixture.log.append_as_leader(batch(1, 0), 9, 0).expect("append").base_offset, 5000);
 }
@@ -560,12 +596,13 @@ fn a_failed_full_truncation_keeps_a_segment_and_can_be_retried() {
 #[test]
 fn an_irreplaceable_log_with_missing_files_keeps_its_end_offset() {
     // Lose the contents of the active segment, then a sealed segment, then the whole directory.
-    let mut fixture = filled();
+    let mut fixture = filled_log();
     for _ in 0..20 {
         fixture.log.append_as_leader(batch(3, 0), 9, 0).expect("append");
     }
     let end = fixture.log.flush().expect("flush");
-    let only = Recovery { criticality: Criticality::Irreplaceable, ..unclean(end) };
+    let only =
+        RecoveryOptions { replaceability: Replaceability::Irreplaceable, ..unclean_recovery(end) };
     let active = fixture.log.active_base_offset();
     fs::write(fixture.directory.join(format!("{active:020}.log")), "").expect("write");
     let log = fixture.open(only);
@@ -589,28 +626,28 @@ fn an_irreplaceable_log_with_missing_files_keeps_its_end_offset() {
 /// to the checkpoint file before the flush runs, the flush must not overwrite them.
 #[test]
 fn a_slow_flush_does_not_overwrite_newer_epochs() {
-    let mut fixture = filled();
+    let mut fixture = filled_log();
     let plan = fixture.log.plan_full_flush().expect("plan");
     let end = fixture.log.log_end_offset();
     fixture.log.append_as_leader(batch(1, 0), 9, 0).expect("append");
     // Truncate at the log end offset, which removes no records but writes the leader epoch
     // checkpoint.
     assert_eq!(
-        fixture.log.truncate_to(end + 1, Reason::Diverged).expect("nothing to cut"),
+        fixture.log.truncate_to(end + 1, RemovalReason::Diverged).expect("nothing to cut"),
         end + 1
     );
     plan.execute().expect("sync");
-    fixture.log.flushed(&plan);
+    fixture.log.on_flushed(&plan);
     let written = fs::read_to_string(fixture.directory.join("leader-epoch-checkpoint"));
     assert!(written.expect("a file").ends_with(&format!("\n9 {end}\n")));
 }
 
 #[test]
-fn a_replicated_log_does_not_start_later_because_segments_are_missing() {
-    let mut fixture = filled();
+fn missing_segments_do_not_advance_the_start_offset_of_a_replicated_log() {
+    let mut fixture = filled_log();
     let end = fixture.log.flush().expect("flush");
     fs::remove_file(fixture.directory.join("00000000000000000000.log")).expect("remove");
-    let replicated = Recovery { replicated: true, ..unclean(end) };
+    let replicated = RecoveryOptions { replicated: true, ..unclean_recovery(end) };
     let opened = Log::open(
         &fixture.directory,
         fixture.config.clone(),
@@ -619,8 +656,8 @@ fn a_replicated_log_does_not_start_later_because_segments_are_missing() {
         0,
     );
     assert!(matches!(opened, Err(LogError::MissingSegments { from: 0, .. })), "{opened:?}");
-    let log = fixture.open(Recovery {
-        criticality: Criticality::Irreplaceable,
+    let log = fixture.open(RecoveryOptions {
+        replaceability: Replaceability::Irreplaceable,
         recovery_point: 0,
         ..replicated
     });
@@ -632,16 +669,16 @@ fn a_replicated_log_does_not_start_later_because_segments_are_missing() {
 
 #[test]
 fn a_wrong_log_start_checkpoint_deletes_nothing() {
-    let mut fixture = filled();
+    let mut fixture = filled_log();
     let end = fixture.log.log_end_offset();
-    fixture.log.advance_log_start_offset(2, Reason::DeleteRecords).expect("advance");
+    fixture.log.advance_log_start_offset(2, RemovalReason::DeleteRecords).expect("advance");
     fixture.log.close().expect("close");
     for (log_start_offset, replicated) in [(9, true), (end + 9, true), (end + 9, false)] {
-        let log = fixture.open(Recovery {
+        let log = fixture.open(RecoveryOptions {
             log_start_offset,
             replicated,
             clean_shutdown: true,
-            ..unclean(end)
+            ..unclean_recovery(end)
         });
         assert_eq!((log.log_start_offset(), log.log_end_offset()), (2, end));
     }
@@ -650,10 +687,12 @@ fn a_wrong_log_start_checkpoint_deletes_nothing() {
 #[test]
 fn a_wrong_start_of_the_first_leader_epoch_deletes_nothing() {
     for start in [0, 2] {
-        let mut fixture = filled();
-        fixture.log.advance_log_start_offset(start, Reason::DeleteRecords).expect("advance");
-        let recovery =
-            Recovery { replicated: true, ..unclean(fixture.log.flush().expect("flush")) };
+        let mut fixture = filled_log();
+        fixture.log.advance_log_start_offset(start, RemovalReason::DeleteRecords).expect("advance");
+        let recovery = RecoveryOptions {
+            replicated: true,
+            ..unclean_recovery(fixture.log.flush().expect("flush"))
+        };
         let epochs = fixture.log.leader_epochs().to_vec();
         assert_eq!(fixture.open(recovery).log_start_offset(), start);
 

@@ -1,10 +1,10 @@
 //! Which batches an append rejects, and how the leader changes those that it accepts.
 
 use bytes::Bytes;
-use partition_log::{AppendError, LogConfig, Reason, RecordError};
+use partition_log::{AppendError, LogConfig, RecordError, RemovalReason};
 use records::{BatchBuilder, Codec, TimestampType};
 
-use crate::support::{Fixture, batch, headers, keyed, produced, read_all};
+use crate::support::{Fixture, batch, headers, keyed_batch, produced_batch, read_all};
 
 fn append(config: LogConfig, record_set: Bytes, now_ms: i64) -> Result<Fixture, AppendError> {
     let mut fixture = Fixture::new(config, 1 << 20);
@@ -15,7 +15,7 @@ fn append(config: LogConfig, record_set: Bytes, now_ms: i64) -> Result<Fixture, 
     appended.map(|_| fixture)
 }
 
-fn with(change: impl FnOnce(&mut BatchBuilder)) -> Bytes {
+fn batch_with(change: impl FnOnce(&mut BatchBuilder)) -> Bytes {
     let mut builder = BatchBuilder::new(0);
     change(&mut builder);
     builder.push_next(1000, Some(b"key"), Some(b"value"));
@@ -24,15 +24,15 @@ fn with(change: impl FnOnce(&mut BatchBuilder)) -> Bytes {
 
 #[test]
 fn corrupt_and_malformed_batches_are_rejected() {
-    let mut flipped = produced(2).to_vec();
+    let mut flipped = produced_batch(2).to_vec();
     *flipped.last_mut().expect("bytes") ^= 1;
     let rejected = append(LogConfig::KAFKA, flipped.into(), 0);
     assert!(matches!(rejected, Err(AppendError::CorruptMessage(_))));
 
-    let cut = produced(2).slice(..70);
+    let cut = produced_batch(2).slice(..70);
     assert!(matches!(append(LogConfig::KAFKA, cut, 0), Err(AppendError::CorruptMessage(_))));
 
-    let mut old = produced(1).to_vec();
+    let mut old = produced_batch(1).to_vec();
     old[16] = 1;
     let rejected = append(LogConfig::KAFKA, old.into(), 0);
     assert!(matches!(rejected, Err(AppendError::UnsupportedForMessageFormat(_))));
@@ -46,16 +46,17 @@ fn corrupt_and_malformed_batches_are_rejected() {
     let rejected = append(LogConfig::KAFKA, elsewhere.build().expect("build"), 0);
     assert!(matches!(rejected, Err(AppendError::InvalidRecord(_))));
 
-    let no_sequence = with(|builder| (builder.producer_id, builder.producer_epoch) = (1, 0));
+    let no_sequence = batch_with(|builder| (builder.producer_id, builder.producer_epoch) = (1, 0));
     let rejected = append(LogConfig::KAFKA, no_sequence, 0);
     assert!(matches!(rejected, Err(AppendError::InvalidRecord(_))));
 }
 
 #[test]
 fn control_batches_and_transactional_batches_without_a_producer_are_rejected() {
-    let rejected = append(LogConfig::KAFKA, with(|builder| builder.is_transactional = true), 0);
+    let rejected =
+        append(LogConfig::KAFKA, batch_with(|builder| builder.is_transactional = true), 0);
     assert!(matches!(rejected, Err(AppendError::InvalidRecord(_))));
-    let rejected = append(LogConfig::KAFKA, with(|builder| builder.is_control = true), 0);
+    let rejected = append(LogConfig::KAFKA, batch_with(|builder| builder.is_control = true), 0);
     assert!(matches!(rejected, Err(AppendError::InvalidRecord(_))));
 }
 
@@ -64,7 +65,7 @@ fn sizes_are_limited_per_batch_and_per_append() {
     let config = LogConfig { max_message_bytes: 200, segment_bytes: 1000, ..LogConfig::KAFKA };
     let rejected = append(config.clone(), batch(20, 0), 0);
     assert!(matches!(rejected, Err(AppendError::MessageTooLarge { bytes_max: 200, .. })));
-    let many: Bytes = produced(1).repeat(15).into();
+    let many: Bytes = produced_batch(1).repeat(15).into();
     let rejected = append(config, many, 0);
     assert!(matches!(rejected, Err(AppendError::RecordListTooLarge { bytes_max: 1000, .. })));
 }
@@ -74,7 +75,7 @@ fn timestamps_out_of_range_are_rejected() {
     let config =
         LogConfig { timestamp_before_max_ms: 100, timestamp_after_max_ms: 50, ..LogConfig::KAFKA };
     for (now_ms, accepted) in [(950, true), (949, false), (1100, true), (1101, false)] {
-        let appended = append(config.clone(), with(|_| ()), now_ms);
+        let appended = append(config.clone(), batch_with(|_| ()), now_ms);
         match appended {
             Ok(_) => assert!(accepted, "accepted at {now_ms}"),
             Err(AppendError::Records(it)) if it.has_invalid_timestamp => {
@@ -83,7 +84,7 @@ fn timestamps_out_of_range_are_rejected() {
             Err(other) => panic!("{other}"),
         }
     }
-    let stamped = with(|builder| builder.timestamp_type = TimestampType::LogAppendTime);
+    let stamped = batch_with(|builder| builder.timestamp_type = TimestampType::LogAppendTime);
     let rejected = append(LogConfig::KAFKA, stamped, 1000);
     assert!(matches!(rejected, Err(AppendError::Records(it)) if it.has_invalid_timestamp));
     // A record without a timestamp is exempt from the range check.
@@ -106,7 +107,7 @@ fn a_compacted_topic_requires_keys() {
             "{codec}"
         );
     }
-    append(config, keyed(&[(b"key", None)], 0), 0).expect("accepted");
+    append(config, keyed_batch(&[(b"key", None)], 0), 0).expect("accepted");
 }
 
 #[test]
@@ -124,7 +125,7 @@ fn a_compacted_topic_rejects_a_decompression_bomb() {
 fn batches_are_recompressed_with_the_codec_of_the_topic() {
     for (sent, wanted) in [(Codec::None, Codec::Gzip), (Codec::Lz4, Codec::None)] {
         let config = LogConfig { compression: Some(wanted), ..LogConfig::KAFKA };
-        let record_set = with(|builder| builder.compression = sent);
+        let record_set = batch_with(|builder| builder.compression = sent);
         let fixture = append(config, record_set, 1000).expect("append");
         let read = fixture.log.read(0, 1000, 1, true).expect("plan").execute().expect("read");
         assert_eq!(headers(&read)[0].codec(), Ok(wanted));
@@ -137,8 +138,8 @@ fn batches_are_recompressed_with_the_codec_of_the_topic() {
 #[test]
 fn an_append_does_not_modify_a_shared_buffer() {
     let mut fixture = Fixture::new(LogConfig::KAFKA, 1 << 20);
-    fixture.log.append_as_leader(produced(3), 4, 0).expect("append");
-    let held = produced(2);
+    fixture.log.append_as_leader(produced_batch(3), 4, 0).expect("append");
+    let held = produced_batch(2);
     let before = held.to_vec();
     fixture.log.append_as_leader(held.clone(), 4, 0).expect("append");
     assert_eq!(held, before);
@@ -167,7 +168,7 @@ fn a_follower_rejects_overlapping_and_corrupt_batches() {
     assert!(matches!(rejected, Err(AppendError::CorruptMessage(_))));
     // A follower must accept a batch that starts below its log start offset. The leader sends the
     // whole batch when its own log start offset is inside one.
-    fixture.log.truncate_fully_and_start_at(11, Reason::LeaderLogStart).expect("truncate");
+    fixture.log.truncate_fully_and_start_at(11, RemovalReason::LeaderLogStart).expect("truncate");
     fixture.log.append_as_follower(at(10), 0).expect("append");
     assert_eq!((fixture.log.log_start_offset(), fixture.log.log_end_offset()), (10, 12));
 }
@@ -182,7 +183,7 @@ fn an_offset_gap_too_large_for_a_segment_rolls_a_new_one() {
         record_set.extend_from_slice(&builder.build().expect("build"));
     }
     fixture.log.append_as_follower(record_set.into(), 0).expect("append");
-    assert_eq!(fixture.log.segments(), 3);
+    assert_eq!(fixture.log.segment_count(), 3);
     let offsets: Vec<i64> = read_all(&fixture.log).iter().map(|record| record.offset).collect();
     assert_eq!(offsets, [0, 3_000_000_000, 9_000_000_000]);
 }

@@ -5,13 +5,13 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use partition_log::{
-    Committed, CorruptRange, Criticality, Log, LogConfig, RangeCopy, ReadError, Recovery,
-    RepairError,
+    CorruptRange, FetchedRange, Log, LogConfig, PreCrashHighWatermark, ReadError, RecoveryOptions,
+    RepairError, Replaceability,
 };
 use proptest::prelude::*;
 
-use crate::support::{Fixture, committed_offsets, files_of_kind, keyed, read_all};
-use crate::transactions::{clean, compacted, end, write};
+use crate::support::{Fixture, committed_offsets, files_with_extension, keyed_batch, read_all};
+use crate::transactions::{clean, compacted_config, end, write};
 
 const RECORDS: i64 = 60;
 
@@ -19,20 +19,20 @@ fn replica(config: LogConfig, epoch: i32) -> Fixture {
     let mut fixture = Fixture::new(config, 0);
     for offset in 0..RECORDS {
         let key = format!("key-{}", if offset % 2 == 0 { offset } else { 1 });
-        let batch = keyed(&[(key.as_bytes(), Some(b"value"))], 0);
+        let batch = keyed_batch(&[(key.as_bytes(), Some(b"value"))], 0);
         fixture.log.append_as_leader(batch, epoch, 0).unwrap();
     }
     fixture.log.flush().unwrap();
     fixture
 }
 
-fn plain() -> LogConfig {
+fn plain_config() -> LogConfig {
     LogConfig { segment_bytes: 1000, index_interval_bytes: 200, ..LogConfig::KAFKA }
 }
 
 /// Inverts 16 bytes of a segment, at a position that wraps around its size.
 fn corrupt(fixture: &Fixture, segment: usize, position: usize) {
-    let files = files_of_kind(&fixture.directory, "log");
+    let files = files_with_extension(&fixture.directory, "log");
     let path = &files[segment % files.len()];
     let mut bytes = fs::read(path).unwrap();
     let at = position % (bytes.len() - 16);
@@ -40,9 +40,9 @@ fn corrupt(fixture: &Fixture, segment: usize, position: usize) {
     fs::write(path, bytes).unwrap();
 }
 
-fn search(log: &Log) -> Vec<CorruptRange> {
+fn find_corrupt_ranges(log: &Log) -> Vec<CorruptRange> {
     let (mut offset, mut ranges) = (0, Vec::new());
-    while let Some(mut check) = log.plan_check(offset, log.log_end_offset()).unwrap() {
+    while let Some(mut check) = log.plan_scrub(offset, log.log_end_offset()).unwrap() {
         check.advance(usize::MAX).unwrap();
         offset = check.offsets.end;
         ranges.extend(check.into_ranges());
@@ -50,18 +50,18 @@ fn search(log: &Log) -> Vec<CorruptRange> {
     ranges
 }
 
-fn copy(log: &Log, offsets: Range<i64>) -> RangeCopy {
+fn fetch_range(log: &Log, offsets: Range<i64>) -> FetchedRange {
     let (mut batches, mut offset) = (Vec::new(), offsets.start);
     while offset < offsets.end.min(log.log_end_offset()) {
         let chunks = log.read(offset, 1, log.log_end_offset(), true).unwrap().execute().unwrap();
         offset = crate::support::headers(&chunks).last().unwrap().next_offset();
         batches.extend(chunks.concat());
     }
-    RangeCopy { batches: Bytes::from(batches), compaction: log.compaction_offsets() }
+    FetchedRange { batches: Bytes::from(batches), compaction: log.compaction_offsets() }
 }
 
 fn repair(log: &mut Log, range: &CorruptRange, source: &Log) -> Result<(), RepairError> {
-    let repair = log.begin_repair(range, &copy(source, log.needed_offsets(range)), 0)?;
+    let repair = log.begin_repair(range, &fetch_range(source, log.needed_offsets(range)), 0)?;
     match repair.execute()? {
         Some(segment) => Ok(log.replace_segments(segment)?),
         None => Ok(()),
@@ -70,14 +70,14 @@ fn repair(log: &mut Log, range: &CorruptRange, source: &Log) -> Result<(), Repai
 
 fn repair_all(log: &mut Log, source: &Log) {
     for _ in 0..20 {
-        let Some(range) = search(log).into_iter().next() else { return };
+        let Some(range) = find_corrupt_ranges(log).into_iter().next() else { return };
         repair(log, &range, source).unwrap();
     }
-    panic!("still corrupt: {:?}", search(log));
+    panic!("still corrupt: {:?}", find_corrupt_ranges(log));
 }
 
-fn contents(fixture: &Fixture) -> Vec<Vec<u8>> {
-    files_of_kind(&fixture.directory, "log").iter().map(|it| fs::read(it).unwrap()).collect()
+fn segment_contents(fixture: &Fixture) -> Vec<Vec<u8>> {
+    files_with_extension(&fixture.directory, "log").iter().map(|it| fs::read(it).unwrap()).collect()
 }
 
 proptest! {
@@ -85,23 +85,24 @@ proptest! {
 
     #[test]
     fn repairs_restore_the_exact_bytes(places in prop::collection::btree_map(0..5usize, 0..1000usize, 1..5)) {
-        let (mut broken, source) = (replica(plain(), 0), replica(plain(), 0));
+        let (mut broken, source) = (replica(plain_config(), 0), replica(plain_config(), 0));
         places.iter().for_each(|(segment, position)| corrupt(&broken, *segment, *position));
-        prop_assert!(!search(&broken.log).is_empty());
+        prop_assert!(!find_corrupt_ranges(&broken.log).is_empty());
         repair_all(&mut broken.log, &source.log);
-        prop_assert_eq!(contents(&broken), contents(&source));
+        prop_assert_eq!(segment_contents(&broken), segment_contents(&source));
     }
 }
 
 #[test]
-fn a_segment_that_lost_its_end_is_corrupt_and_is_completed() {
-    let (mut broken, source) = (replica(compacted(1000), 0), replica(compacted(1000), 0));
-    let path = &files_of_kind(&broken.directory, "log")[1];
+fn a_segment_that_lost_its_tail_is_reported_corrupt_and_repaired() {
+    let (mut broken, source) =
+        (replica(compacted_config(1000), 0), replica(compacted_config(1000), 0));
+    let path = &files_with_extension(&broken.directory, "log")[1];
     let bytes = fs::read(path).unwrap();
     let (first, header) = records::batches(&bytes).next().unwrap().unwrap();
     broken.log.close().unwrap();
     fs::write(path, &bytes[first]).unwrap();
-    let log = broken.open(Recovery { clean_shutdown: true, ..Recovery::default() });
+    let log = broken.open(RecoveryOptions { clean_shutdown: true, ..RecoveryOptions::default() });
 
     let read = log.read(header.next_offset(), 100, RECORDS, true).unwrap().execute();
     assert!(matches!(read, Err(ReadError::Corrupt { .. })), "{read:?}");
@@ -111,21 +112,22 @@ fn a_segment_that_lost_its_end_is_corrupt_and_is_completed() {
 
 #[test]
 fn a_copy_of_another_epoch_or_an_incomplete_one_is_rejected() {
-    let mut broken = replica(plain(), 0);
+    let mut broken = replica(plain_config(), 0);
     corrupt(&broken, 1, 300);
-    let (before, range) = (contents(&broken), search(&broken.log).remove(0));
+    let (before, range) = (segment_contents(&broken), find_corrupt_ranges(&broken.log).remove(0));
 
-    let diverged = repair(&mut broken.log, &range, &replica(plain(), 1).log);
+    let diverged = repair(&mut broken.log, &range, &replica(plain_config(), 1).log);
     assert!(matches!(diverged, Err(RepairError::Diverged(_))), "{diverged:?}");
-    let empty = broken.log.begin_repair(&range, &RangeCopy::default(), 0);
+    let empty = broken.log.begin_repair(&range, &FetchedRange::default(), 0);
     assert!(matches!(empty, Err(RepairError::Incomplete(_))), "{empty:?}");
-    assert_eq!(contents(&broken), before);
+    assert_eq!(segment_contents(&broken), before);
 }
 
 #[test]
-fn a_replica_that_has_compacted_differently_is_a_source() {
+fn a_differently_compacted_replica_can_be_a_repair_source() {
     for compacts_source in [false, true] {
-        let (mut broken, mut source) = (replica(compacted(1000), 0), replica(compacted(1000), 0));
+        let (mut broken, mut source) =
+            (replica(compacted_config(1000), 0), replica(compacted_config(1000), 0));
         clean(if compacts_source { &mut source.log } else { &mut broken.log }, RECORDS, 0);
         // Corrupt several batches, so that the range spans the offset gaps between them.
         (100..260).step_by(40).for_each(|position| corrupt(&broken, 0, position));
@@ -140,41 +142,44 @@ fn a_replica_that_has_compacted_differently_is_a_source() {
 
 #[test]
 fn a_copy_that_could_bring_back_a_deleted_key_is_rejected() {
-    let (mut broken, source) = (replica(compacted(1000), 0), replica(compacted(1000), 0));
+    let (mut broken, source) =
+        (replica(compacted_config(1000), 0), replica(compacted_config(1000), 0));
     broken.log.set_purged_offset(RECORDS).unwrap();
     change_batch(&broken, 3, |batch| batch.fill(0));
-    let range = search(&broken.log).remove(0);
+    let range = find_corrupt_ranges(&broken.log).remove(0);
     let rejected = repair(&mut broken.log, &range, &source.log);
     assert!(matches!(rejected, Err(RepairError::CompactedDifferently)), "{rejected:?}");
 }
 
 #[test]
-fn a_batch_that_is_recognized_is_restored_however_the_logs_were_compacted() {
-    let (mut broken, source) = (replica(compacted(1000), 0), replica(compacted(1000), 0));
+fn a_matching_batch_is_restored_regardless_of_compaction_state() {
+    let (mut broken, source) =
+        (replica(compacted_config(1000), 0), replica(compacted_config(1000), 0));
     broken.log.set_purged_offset(RECORDS).unwrap();
     corrupt(&broken, 0, 300);
     repair_all(&mut broken.log, &source.log);
-    assert!(contents(&broken) == contents(&source));
+    assert!(segment_contents(&broken) == segment_contents(&source));
 }
 
 #[test]
 fn a_corrupt_batch_before_a_compacted_gap_needs_no_copy_of_that_gap() {
-    let (mut broken, source) = (replica(compacted(1000), 0), replica(compacted(1000), 0));
+    let (mut broken, source) =
+        (replica(compacted_config(1000), 0), replica(compacted_config(1000), 0));
     clean(&mut broken.log, RECORDS, 0);
-    let before = contents(&broken);
+    let before = segment_contents(&broken);
     change_batch(&broken, 1, |batch| batch[16] ^= 0xff);
-    let range = search(&broken.log).remove(0);
+    let range = find_corrupt_ranges(&broken.log).remove(0);
     assert_eq!(range.offsets, 2..4, "the header rules out offset 1, but not the removed offset 3");
     // Copy only offset 2, as if the other replica were corrupt at offset 3.
-    let part = copy(&source.log, 2..3);
-    let part = broken.log.recognize(&range, &part).unwrap();
+    let part = fetch_range(&source.log, 2..3);
+    let part = broken.log.find_matching_batches(&range, &part).unwrap();
     broken.log.begin_repair(&range, &part, 0).unwrap().execute().unwrap();
-    assert!(contents(&broken) == before);
+    assert!(segment_contents(&broken) == before);
 
     change_batch(&broken, 0, |batch| batch[16] ^= 0xff);
-    let range = search(&broken.log).remove(0);
-    let repair = broken.log.begin_repair(&range, &copy(&source.log, 0..2), 0).unwrap();
-    assert!(repair.execute().unwrap().is_none() && contents(&broken) == before);
+    let range = find_corrupt_ranges(&broken.log).remove(0);
+    let repair = broken.log.begin_repair(&range, &fetch_range(&source.log, 0..2), 0).unwrap();
+    assert!(repair.execute().unwrap().is_none() && segment_contents(&broken) == before);
 }
 
 #[test]
@@ -188,10 +193,14 @@ fn a_marker_that_recovery_skipped_takes_effect_after_its_repair() {
         fixture.log.flush().unwrap();
         fixture
     });
-    let (marker, _) = records::batches(&contents(&broken)[0]).nth(1).unwrap().unwrap();
+    let (marker, _) = records::batches(&segment_contents(&broken)[0]).nth(1).unwrap().unwrap();
     corrupt(&broken, 0, marker.end - 16);
-    let criticality = Criticality::Irreplaceable;
-    broken.open(Recovery { recovery_point: 4, criticality, ..Recovery::default() });
+    let replaceability = Replaceability::Irreplaceable;
+    broken.open(RecoveryOptions {
+        recovery_point: 4,
+        replaceability,
+        ..RecoveryOptions::default()
+    });
     let log = broken.reopen_clean();
     assert_eq!(log.first_corrupt_offset(), Some(1), "a restart must not forget the skipped batch");
 
@@ -203,37 +212,41 @@ fn a_marker_that_recovery_skipped_takes_effect_after_its_repair() {
 
 #[test]
 fn a_range_is_assembled_from_the_parts_that_several_replicas_have() {
-    let (mut broken, source) = (replica(plain(), 0), replica(plain(), 0));
+    let (mut broken, source) = (replica(plain_config(), 0), replica(plain_config(), 0));
     // Zero three whole batches, so that the repair cannot match them and must rewrite the segment.
     (1..4).rev().for_each(|index| change_batch(&broken, index, |batch| batch.fill(0)));
-    let range = search(&broken.log).remove(0);
-    let first = copy(&source.log, range.offsets.start..range.offsets.start + 1);
+    let range = find_corrupt_ranges(&broken.log).remove(0);
+    let first = fetch_range(&source.log, range.offsets.start..range.offsets.start + 1);
     let segment = broken.log.begin_repair(&range, &first, 0).unwrap().execute().unwrap();
     broken.log.replace_segments(segment.unwrap()).unwrap();
-    assert_eq!(search(&broken.log)[0].offsets, range.offsets.start + 1..range.offsets.end);
+    assert_eq!(
+        find_corrupt_ranges(&broken.log)[0].offsets,
+        range.offsets.start + 1..range.offsets.end
+    );
 
     repair_all(&mut broken.log, &source.log);
-    assert_eq!(contents(&broken), contents(&source));
+    assert_eq!(segment_contents(&broken), segment_contents(&source));
 }
 
 /// Applies `change` to the batch with this index in the first segment.
 fn change_batch(fixture: &Fixture, index: usize, change: impl Fn(&mut [u8])) {
-    let path = &files_of_kind(&fixture.directory, "log")[0];
+    let path = &files_with_extension(&fixture.directory, "log")[0];
     let mut bytes = fs::read(path).unwrap();
     let (range, _) = records::batches(&bytes).nth(index).unwrap().unwrap();
     change(&mut bytes[range]);
     fs::write(path, bytes).unwrap();
 }
 
-fn one_segment() -> LogConfig {
-    LogConfig { segment_bytes: 100_000, ..plain() }
+fn one_segment_config() -> LogConfig {
+    LogConfig { segment_bytes: 100_000, ..plain_config() }
 }
 
 #[test]
 fn a_flipped_bit_in_a_base_offset_is_repaired_and_never_served() {
     for (index, bit) in [0, 10, 33, 58, 59].into_iter().flat_map(|it| (0..8).map(move |b| (it, b)))
     {
-        let (mut broken, source) = (replica(one_segment(), 0), replica(one_segment(), 0));
+        let (mut broken, source) =
+            (replica(one_segment_config(), 0), replica(one_segment_config(), 0));
         change_batch(&broken, index, |batch| batch[7] ^= 1 << bit);
         for bytes_max in [1, 100_000] {
             let mut offset = 0;
@@ -254,25 +267,25 @@ fn a_flipped_bit_in_a_base_offset_is_repaired_and_never_served() {
         let served = read(&broken.log).filter(|it| !it.is_empty());
         assert!(served.is_none() || served == read(&source.log), "batch {index}, bit {bit}");
         repair_all(&mut broken.log, &source.log);
-        assert!(contents(&broken) == contents(&source), "batch {index}, bit {bit}");
+        assert!(segment_contents(&broken) == segment_contents(&source), "batch {index}, bit {bit}");
     }
 }
 
 #[test]
 fn batches_that_a_corrupt_base_offset_hides_are_not_removed() {
-    let (mut broken, source) = (replica(one_segment(), 0), replica(one_segment(), 0));
+    let (mut broken, source) = (replica(one_segment_config(), 0), replica(one_segment_config(), 0));
     // Shift the base offsets of two adjacent batches equally, so that they seem intact.
     change_batch(&broken, 11, |batch| batch[7] ^= 32);
     change_batch(&broken, 10, |batch| batch[7] ^= 32);
-    let (before, range) = (contents(&broken), search(&broken.log).remove(0));
+    let (before, range) = (segment_contents(&broken), find_corrupt_ranges(&broken.log).remove(0));
     let result = repair(&mut broken.log, &range, &source.log);
     assert!(matches!(result, Err(RepairError::WouldRemove(12))), "{result:?}");
-    assert!(contents(&broken) == before);
+    assert!(segment_contents(&broken) == before);
 }
 
 #[test]
 fn replicas_that_are_corrupt_on_both_sides_of_a_compacted_gap_repair_each_other() {
-    let mut replicas = [(); 3].map(|()| replica(compacted(1000), 0));
+    let mut replicas = [(); 3].map(|()| replica(compacted_config(1000), 0));
     replicas.iter_mut().for_each(|it| {
         clean(&mut it.log, RECORDS, 0);
     });
@@ -280,24 +293,27 @@ fn replicas_that_are_corrupt_on_both_sides_of_a_compacted_gap_repair_each_other(
     change_batch(&first, 2, |batch| batch[65] ^= 1);
     change_batch(&second, 3, |batch| batch[65] ^= 1);
 
-    let range = search(&first.log).remove(0);
-    let partial = copy(&second.log, range.offsets.start..range.offsets.end - 1);
+    let range = find_corrupt_ranges(&first.log).remove(0);
+    let partial = fetch_range(&second.log, range.offsets.start..range.offsets.end - 1);
     assert!(first.log.begin_repair(&range, &partial, 0).unwrap().execute().unwrap().is_none());
     repair_all(&mut second.log, &first.log);
-    assert!(contents(&first) == contents(&intact) && contents(&second) == contents(&intact));
+    assert!(
+        segment_contents(&first) == segment_contents(&intact)
+            && segment_contents(&second) == segment_contents(&intact)
+    );
 }
 
 #[test]
 fn a_corrupt_leader_epoch_is_repaired() {
-    let (mut broken, source) = (replica(plain(), 0), replica(plain(), 0));
+    let (mut broken, source) = (replica(plain_config(), 0), replica(plain_config(), 0));
     change_batch(&broken, 3, |batch| batch[15] ^= 64);
     repair_all(&mut broken.log, &source.log);
-    assert!(contents(&broken) == contents(&source));
+    assert!(segment_contents(&broken) == segment_contents(&source));
 }
 
 #[test]
 fn the_batches_after_a_corrupt_header_are_readable() {
-    let broken = replica(one_segment(), 0);
+    let broken = replica(one_segment_config(), 0);
     change_batch(&broken, 0, |batch| batch[16] = 9);
     let read = |offset| broken.log.read(offset, 1, RECORDS, true).unwrap().execute();
     assert!(matches!(read(0), Err(ReadError::Corrupt { .. })));
@@ -305,75 +321,88 @@ fn the_batches_after_a_corrupt_header_are_readable() {
 }
 
 #[test]
-fn a_log_that_is_truncated_at_a_missing_file_still_supplies_its_end() {
-    let (mut broken, source) = (replica(plain(), 0), replica(plain(), 0));
-    let missing = broken.log.segments_from(0).nth(1).unwrap();
-    fs::remove_file(&files_of_kind(&broken.directory, "log")[1]).unwrap();
+fn a_log_truncated_at_a_missing_segment_still_supplies_its_tail_for_repair() {
+    let (mut broken, source) = (replica(plain_config(), 0), replica(plain_config(), 0));
+    let missing = broken.log.segment_base_offsets_from(0).nth(1).unwrap();
+    fs::remove_file(&files_with_extension(&broken.directory, "log")[1]).unwrap();
     let end = broken.log.truncate_corrupt(missing).unwrap();
     assert_eq!(end, missing - 1);
 
-    let paths = broken.log.tail_copies_with(RECORDS - 1);
-    let found = partition_log::stray::read_tail_copy(&paths, RECORDS - 1, 1).unwrap();
-    assert_eq!(found.batches, copy(&source.log, RECORDS - 1..RECORDS).batches);
+    let paths = broken.log.truncation_backups_containing(RECORDS - 1);
+    let found = partition_log::stray::read_truncation_backups(&paths, RECORDS - 1, 1).unwrap();
+    assert_eq!(found.batches, fetch_range(&source.log, RECORDS - 1..RECORDS).batches);
 
-    broken.log.append_as_follower(copy(&source.log, end..RECORDS).batches, 0).unwrap();
-    assert!(contents(&broken).concat() == contents(&source).concat());
+    broken.log.append_as_follower(fetch_range(&source.log, end..RECORDS).batches, 0).unwrap();
+    assert!(segment_contents(&broken).concat() == segment_contents(&source).concat());
 }
 
 #[test]
 fn a_log_that_another_program_has_opened_may_have_gaps() {
-    let mut log = replica(compacted(1000), 0);
+    let mut log = replica(compacted_config(1000), 0);
     log.log.close().unwrap();
     // Imitate Kafka or an older release: remove the `.deleted` files, as opening the log does, and
     // leave a gap after a segment, as the cleaner may.
-    files_of_kind(&log.directory, "deleted").iter().for_each(|it| fs::remove_file(it).unwrap());
-    let path = &files_of_kind(&log.directory, "log")[1];
+    files_with_extension(&log.directory, "deleted")
+        .iter()
+        .for_each(|it| fs::remove_file(it).unwrap());
+    let path = &files_with_extension(&log.directory, "log")[1];
     let bytes = fs::read(path).unwrap();
     fs::write(path, &bytes[records::batches(&bytes).next().unwrap().unwrap().0]).unwrap();
-    let log = log.open(Recovery::default());
-    assert_eq!((log.log_end_offset(), search(log).len()), (RECORDS, 0));
+    let log = log.open(RecoveryOptions::default());
+    assert_eq!((log.log_end_offset(), find_corrupt_ranges(log).len()), (RECORDS, 0));
 }
 
 #[test]
 fn a_log_that_another_program_has_cleaned_may_lack_tombstones() {
-    let mut log = replica(compacted(1000), 0);
+    let mut log = replica(compacted_config(1000), 0);
     log.log.close().unwrap();
-    files_of_kind(&log.directory, "deleted").iter().for_each(|it| fs::remove_file(it).unwrap());
-    let opened = log.open(Recovery { cleaned_offset: Some(40), ..Recovery::default() });
+    files_with_extension(&log.directory, "deleted")
+        .iter()
+        .for_each(|it| fs::remove_file(it).unwrap());
+    let opened =
+        log.open(RecoveryOptions { cleaned_offset: Some(40), ..RecoveryOptions::default() });
     assert_eq!(opened.compaction_offsets().purged, 40);
-    assert_eq!(log.open(Recovery::default()).compaction_offsets().purged, 40);
+    assert_eq!(log.open(RecoveryOptions::default()).compaction_offsets().purged, 40);
 }
 
 #[test]
-fn recovery_does_not_take_the_batches_after_a_corrupt_base_offset_for_a_torn_write() {
-    let (mut broken, source) = (replica(one_segment(), 0), replica(one_segment(), 0));
+fn recovery_does_not_treat_batches_after_a_corrupt_base_offset_as_a_torn_write() {
+    let (mut broken, source) = (replica(one_segment_config(), 0), replica(one_segment_config(), 0));
     broken.log.close().unwrap();
     change_batch(&broken, 58, |batch| batch[7] ^= 128);
-    let criticality = Criticality::Irreplaceable;
-    let log = broken.open(Recovery { recovery_point: RECORDS, criticality, ..Recovery::default() });
+    let replaceability = Replaceability::Irreplaceable;
+    let log = broken.open(RecoveryOptions {
+        recovery_point: RECORDS,
+        replaceability,
+        ..RecoveryOptions::default()
+    });
     assert_eq!(log.log_end_offset(), RECORDS);
     repair_all(log, &source.log);
     assert_eq!(read_all(log), read_all(&source.log));
 }
 
 #[test]
-fn a_corrupt_committed_batch_above_the_recovery_point_does_not_end_the_log() {
+fn a_corrupt_committed_batch_above_the_recovery_point_does_not_truncate_the_log() {
     let unflushed = || {
-        let mut fixture = Fixture::new(plain(), 0);
+        let mut fixture = Fixture::new(plain_config(), 0);
         for offset in 0..RECORDS {
-            let batch = keyed(&[(b"key", Some(b"value"))], 0);
+            let batch = keyed_batch(&[(b"key", Some(b"value"))], 0);
             fixture.log.append_as_leader(batch, offset as i32 / 5, 0).unwrap();
         }
         fixture
     };
     let source = unflushed();
-    for offset in 0..source.log.segments_from(0).nth(1).unwrap() {
+    for offset in 0..source.log.segment_base_offsets_from(0).nth(1).unwrap() {
         for high_watermark in [offset, RECORDS] {
             let mut broken = unflushed();
             change_batch(&broken, offset as usize, |batch| batch[65] ^= 1);
             let epoch = source.log.epoch_of(high_watermark - 1).unwrap_or(-1);
-            let committed = Some(Committed { offset: high_watermark, epoch });
-            let log = broken.open(Recovery { committed, replicated: true, ..Recovery::default() });
+            let committed = Some(PreCrashHighWatermark { offset: high_watermark, epoch });
+            let log = broken.open(RecoveryOptions {
+                committed,
+                replicated: true,
+                ..RecoveryOptions::default()
+            });
             assert_eq!(log.log_end_offset(), high_watermark, "batch {offset}");
             if high_watermark == RECORDS {
                 assert_eq!(log.first_corrupt_offset(), Some(offset));
@@ -387,35 +416,35 @@ fn a_corrupt_committed_batch_above_the_recovery_point_does_not_end_the_log() {
 
 #[test]
 fn copies_of_a_compacted_log_repair_each_other_under_any_cleanup_policy() {
-    let mut original = replica(compacted(1000), 0);
+    let mut original = replica(compacted_config(1000), 0);
     clean(&mut original.log, RECORDS, 0);
     let [mut broken, source] = [(); 2].map(|()| {
-        let mut fixture = Fixture::new(one_segment(), 0);
-        fixture.log.append_as_follower(copy(&original.log, 0..RECORDS).batches, 0).unwrap();
+        let mut fixture = Fixture::new(one_segment_config(), 0);
+        fixture.log.append_as_follower(fetch_range(&original.log, 0..RECORDS).batches, 0).unwrap();
         fixture.reopen_clean();
         fixture
     });
     change_batch(&broken, 3, |batch| batch.fill(0));
     repair_all(&mut broken.log, &source.log);
-    assert!(contents(&broken) == contents(&source));
+    assert!(segment_contents(&broken) == segment_contents(&source));
 }
 
 #[test]
-fn a_gap_of_a_leader_that_reports_no_purged_offset_may_hide_a_tombstone() {
-    let mut leader = replica(compacted(1000), 0);
-    let mut follower = Fixture::new(compacted(1000), 0);
-    follower.log.assume_purged(&copy(&leader.log, 0..5).batches).unwrap();
+fn an_offset_gap_counts_as_purged_if_the_leader_reports_no_purged_offset() {
+    let mut leader = replica(compacted_config(1000), 0);
+    let mut follower = Fixture::new(compacted_config(1000), 0);
+    follower.log.assume_gaps_purged(&fetch_range(&leader.log, 0..5).batches).unwrap();
     assert_eq!(follower.log.compaction_offsets().purged, 0);
     clean(&mut leader.log, RECORDS, 0);
-    follower.log.assume_purged(&copy(&leader.log, 0..5).batches).unwrap();
-    follower.log.append_as_follower(copy(&leader.log, 0..5).batches, 0).unwrap();
+    follower.log.assume_gaps_purged(&fetch_range(&leader.log, 0..5).batches).unwrap();
+    follower.log.append_as_follower(fetch_range(&leader.log, 0..5).batches, 0).unwrap();
     assert_eq!(follower.reopen_unclean(0).compaction_offsets().purged, 4);
 }
 
 #[test]
 fn a_missing_segment_is_repaired_with_its_aborted_transactions() {
     let [mut broken, source] = [(); 2].map(|()| {
-        let mut fixture = Fixture::new(plain(), 0);
+        let mut fixture = Fixture::new(plain_config(), 0);
         for round in 0..10 {
             (0..4).for_each(|key| {
                 write(&mut fixture.log, 7, key);
@@ -425,62 +454,64 @@ fn a_missing_segment_is_repaired_with_its_aborted_transactions() {
         fixture.log.close().unwrap();
         fixture
     });
-    let missing = source.log.segments_from(0).nth(1).unwrap();
+    let missing = source.log.segment_base_offsets_from(0).nth(1).unwrap();
     for suffix in ["log", "txnindex", "snapshot"] {
         fs::remove_file(broken.directory.join(format!("{missing:020}.{suffix}"))).unwrap();
     }
-    let log = broken.open(Recovery { clean_shutdown: true, ..Recovery::default() });
+    let log = broken.open(RecoveryOptions { clean_shutdown: true, ..RecoveryOptions::default() });
     assert_eq!(log.first_corrupt_offset(), Some(missing - 1));
     repair_all(log, &source.log);
     assert_eq!(committed_offsets(log), committed_offsets(&source.log));
 }
 
 #[test]
-fn a_log_that_has_missed_a_purge_is_kept_until_it_is_fetched_again() {
-    let (mut follower, leader) = (replica(compacted(1000), 0), replica(compacted(1000), 0));
-    follower.log.truncate_fully_and_start_at(0, partition_log::Reason::MissedPurge).unwrap();
-    for (offsets, kept) in [(0..RECORDS - 1, contents(&leader)), (RECORDS - 1..RECORDS, Vec::new())]
+fn a_log_truncated_for_a_missed_purge_is_backed_up_until_it_is_refetched() {
+    let (mut follower, leader) =
+        (replica(compacted_config(1000), 0), replica(compacted_config(1000), 0));
+    follower.log.truncate_fully_and_start_at(0, partition_log::RemovalReason::MissedPurge).unwrap();
+    for (offsets, kept) in
+        [(0..RECORDS - 1, segment_contents(&leader)), (RECORDS - 1..RECORDS, Vec::new())]
     {
-        follower.log.append_as_follower(copy(&leader.log, offsets).batches, 0).unwrap();
+        follower.log.append_as_follower(fetch_range(&leader.log, offsets).batches, 0).unwrap();
         follower.log.delete_old_segments(0, 0).unwrap();
-        let copies = files_of_kind(&follower.directory, "truncated");
+        let copies = files_with_extension(&follower.directory, "truncated");
         assert!(copies.iter().map(|it| fs::read(it).unwrap()).eq(kept));
     }
 }
 
 #[test]
 fn a_compacted_backup_replaces_only_the_batches_that_it_matches() {
-    let [mut broken, mut source] = [(); 2].map(|()| replica(compacted(1000), 0));
+    let [mut broken, mut source] = [(); 2].map(|()| replica(compacted_config(1000), 0));
     clean(&mut broken.log, RECORDS, 0);
     clean(&mut source.log, RECORDS, 0);
     source.log.truncate_corrupt(0).unwrap();
     // Read the backup from offset 1, which compaction has removed, so that the read starts in an
     // offset gap.
-    let paths = source.log.tail_copies_with(1);
-    let backup = partition_log::stray::read_tail_copy(&paths, 1, 1000).unwrap();
+    let paths = source.log.truncation_backups_containing(1);
+    let backup = partition_log::stray::read_truncation_backups(&paths, 1, 1000).unwrap();
 
-    let before = contents(&broken);
+    let before = segment_contents(&broken);
     change_batch(&broken, 1, |batch| batch[3] ^= 0xff);
-    let range = search(&broken.log).remove(0);
-    let part = broken.log.recognize(&range, &backup).unwrap();
+    let range = find_corrupt_ranges(&broken.log).remove(0);
+    let part = broken.log.find_matching_batches(&range, &backup).unwrap();
     broken.log.begin_repair(&range, &part, 0).unwrap().execute().unwrap();
-    assert!(contents(&broken) == before);
+    assert!(segment_contents(&broken) == before);
 
     change_batch(&broken, 1, |batch| batch.fill(0));
-    let range = search(&broken.log).remove(0);
-    assert!(broken.log.recognize(&range, &backup).is_none());
+    let range = find_corrupt_ranges(&broken.log).remove(0);
+    assert!(broken.log.find_matching_batches(&range, &backup).is_none());
     let rejected = broken.log.begin_repair(&range, &backup, 0);
     assert!(matches!(rejected, Err(RepairError::CompactedDifferently)), "{rejected:?}");
 }
 
 #[test]
 fn a_batch_with_a_corrupt_leader_epoch_is_not_served() {
-    let (mut broken, source) = (replica(one_segment(), 0), replica(one_segment(), 0));
+    let (mut broken, source) = (replica(one_segment_config(), 0), replica(one_segment_config(), 0));
     change_batch(&broken, 5, |batch| batch[13] ^= 1);
     let read = |offset| broken.log.read(offset, 10_000, RECORDS, true).unwrap().execute();
     assert_eq!(crate::support::headers(&read(0).unwrap()).len(), 5);
     assert!(matches!(read(5), Err(ReadError::Corrupt { offset: 5, .. })));
     assert!(read(6).is_ok());
     repair_all(&mut broken.log, &source.log);
-    assert!(contents(&broken) == contents(&source));
+    assert!(segment_contents(&broken) == segment_contents(&source));
 }

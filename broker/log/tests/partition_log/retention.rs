@@ -2,11 +2,11 @@
 
 use std::fs;
 
-use partition_log::{DeletedLog, LogConfig, ReadError, Reason, Recovery};
+use partition_log::{DeletedLog, LogConfig, ReadError, RecoveryOptions, RemovalReason};
 use records::BatchBuilder;
 use uuid::Uuid;
 
-use crate::support::{Fixture, batch, produced, read_all};
+use crate::support::{Fixture, batch, produced_batch, read_all};
 
 /// Ten segments of one batch of two records each, timestamps 0, 1000, ...
 fn ten_segments(config: LogConfig) -> Fixture {
@@ -15,7 +15,7 @@ fn ten_segments(config: LogConfig) -> Fixture {
     for round in 0..10 {
         fixture.log.append_as_leader(batch(2, round * 1000), round as i32, 0).expect("append");
     }
-    assert_eq!(fixture.log.segments(), 10);
+    assert_eq!(fixture.log.segment_count(), 10);
     fixture
 }
 
@@ -76,19 +76,22 @@ fn a_fully_expired_log_becomes_empty_and_keeps_its_end_offset() {
     let mut fixture = ten_segments(LogConfig { retention_ms: 5000, ..LogConfig::KAFKA });
     fixture.log.delete_old_segments(1 << 40, 20).expect("delete");
     assert_eq!((fixture.log.log_start_offset(), fixture.log.log_end_offset()), (20, 20));
-    assert_eq!(fixture.log.append_as_leader(produced(1), 10, 0).expect("append").base_offset, 20);
+    assert_eq!(
+        fixture.log.append_as_leader(produced_batch(1), 10, 0).expect("append").base_offset,
+        20
+    );
     let reopened = fixture.reopen_clean();
     assert_eq!((reopened.log_start_offset(), reopened.log_end_offset()), (20, 21));
 }
 
 #[test]
-fn a_full_disk_keeps_only_the_last_of_the_old_segments() {
+fn retention_on_a_full_disk_deletes_all_expired_segments_but_the_last() {
     let mut fixture = ten_segments(LogConfig { retention_ms: 5000, ..LogConfig::KAFKA });
     // Make the roll fail: its producer snapshot cannot be written.
     let snapshot = fixture.directory.join(format!("{:020}.snapshot.tmp", 20));
     std::os::unix::fs::symlink("/dev/full", snapshot).expect("link");
     let removed = fixture.log.delete_old_segments(1 << 40, 20).expect("delete");
-    assert_eq!((removed.segments, fixture.log.segments()), (9, 1));
+    assert_eq!((removed.segments, fixture.log.segment_count()), (9, 1));
 }
 
 #[test]
@@ -107,7 +110,7 @@ fn segments_are_deleted_down_to_retention_bytes() {
     let limited = LogConfig { retention_bytes: 3 * segment_bytes as i64, ..unlimited };
     fixture.log.update_config(LogConfig { segment_bytes: 150, ..limited });
     fixture.log.delete_old_segments(0, 20).expect("delete");
-    assert!((3..=4).contains(&fixture.log.segments()), "{}", fixture.log.segments());
+    assert!((3..=4).contains(&fixture.log.segment_count()), "{}", fixture.log.segment_count());
     assert!(fixture.log.size_bytes() >= 3 * segment_bytes);
 }
 
@@ -115,9 +118,11 @@ fn segments_are_deleted_down_to_retention_bytes() {
 fn delete_records_removes_segments_of_a_compacted_log() {
     let compacted = LogConfig { delete: false, compact: true, ..LogConfig::KAFKA };
     let mut fixture = ten_segments(compacted);
-    assert!(fixture.log.advance_log_start_offset(9, Reason::DeleteRecords).expect("advance"));
     assert!(
-        !fixture.log.advance_log_start_offset(5, Reason::DeleteRecords).expect("advance"),
+        fixture.log.advance_log_start_offset(9, RemovalReason::DeleteRecords).expect("advance")
+    );
+    assert!(
+        !fixture.log.advance_log_start_offset(5, RemovalReason::DeleteRecords).expect("advance"),
         "never back"
     );
     assert_eq!(fixture.log.delete_old_segments(0, 20).expect("delete").segments, 4);
@@ -148,7 +153,7 @@ fn segment_ms_rolls_a_segment() {
     for timestamp in [0, 4000, 5001, 6000, 9000, 10_500] {
         fixture.log.append_as_leader(batch(1, timestamp), 0, 0).expect("append");
     }
-    assert_eq!(fixture.log.segments(), 3);
+    assert_eq!(fixture.log.segment_count(), 3);
 }
 
 #[test]
@@ -158,8 +163,8 @@ fn deleting_a_log_frees_its_directory_name() {
     let parent = directory.parent().expect("parent").to_owned();
     assert_eq!(log.topic_id(), None);
     let (log, _root) = fixture.into_parts();
-    let deleted =
-        DeletedLog::rename(log.directory(), Uuid::nil(), Reason::TopicDeleted).expect("delete");
+    let deleted = DeletedLog::rename(log.directory(), Uuid::nil(), RemovalReason::TopicDeleted)
+        .expect("delete");
     let name = "topic-0.00000000000000000000000000000000-delete";
     assert!(parent.join(name).is_dir() && !parent.join("topic-0").exists());
     deleted.remove().expect("remove");
@@ -172,9 +177,11 @@ fn the_log_start_offset_survives_a_crash_before_the_next_checkpoint() {
     for round in 0..10 {
         fixture.log.append_as_leader(batch(2, round * 1000), round as i32 / 5, 0).expect("append");
     }
-    assert!(fixture.log.advance_log_start_offset(7, Reason::DeleteRecords).expect("advance"));
+    assert!(
+        fixture.log.advance_log_start_offset(7, RemovalReason::DeleteRecords).expect("advance")
+    );
     // Simulate a crash while the checkpointed log start offset is still 0.
-    let reopened = fixture.open(Recovery::default());
+    let reopened = fixture.open(RecoveryOptions::default());
     assert_eq!((reopened.log_start_offset(), reopened.log_end_offset()), (7, 20));
     assert_eq!(reopened.leader_epochs()[0].start_offset, 7);
 }

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use partition_log::{
-    CleanPlan, CleanStatistics, Host, Log, LogConfig, OffsetMap, Recovery, Shared,
+    CleanPlan, CleanStatistics, Host, Log, LogConfig, OffsetMap, RecoveryOptions,
+    SharedLogResources,
 };
 use records::{AbortFilter, BatchBuilder, BatchHeader, Record, RecordIter, batches};
 
@@ -37,7 +38,7 @@ pub(crate) fn run_cleaning(
 pub(crate) struct Fixture {
     pub(crate) log: Log,
     pub(crate) config: LogConfig,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<SharedLogResources>,
     pub(crate) directory: PathBuf,
     root: tempfile::TempDir,
 }
@@ -47,12 +48,12 @@ impl Fixture {
         let root = temporary_directory();
         let directory = root.path().join("topic-0");
         let host = Host { monotonic_ms: || MONOTONIC_MS.get(), ..Host::REAL };
-        let shared = Shared::on_host(host, tail_bytes, 100);
-        let recovery = Recovery {
+        let shared = SharedLogResources::on_host(host, tail_bytes, 100);
+        let recovery = RecoveryOptions {
             recovery_point: 0,
             log_start_offset: 0,
             clean_shutdown: true,
-            ..Recovery::default()
+            ..RecoveryOptions::default()
         };
         let log = Log::open(&directory, config.clone(), shared.clone(), recovery, 0);
         Self { log: log.expect("open"), config, shared, directory, root }
@@ -61,21 +62,21 @@ impl Fixture {
     pub(crate) fn reopen_clean(&mut self) -> &mut Log {
         self.log.close().expect("close");
         let log_start_offset = self.log.log_start_offset();
-        self.open(Recovery {
+        self.open(RecoveryOptions {
             recovery_point: 0,
             log_start_offset,
             clean_shutdown: true,
-            ..Recovery::default()
+            ..RecoveryOptions::default()
         })
     }
 
     pub(crate) fn reopen_unclean(&mut self, recovery_point: i64) -> &mut Log {
         let log_start_offset = self.log.log_start_offset();
-        self.open(Recovery {
+        self.open(RecoveryOptions {
             recovery_point,
             log_start_offset,
             clean_shutdown: false,
-            ..Recovery::default()
+            ..RecoveryOptions::default()
         })
     }
 
@@ -83,7 +84,7 @@ impl Fixture {
     pub(crate) fn full_flush(&mut self) {
         let plan = self.log.plan_full_flush().expect("plan");
         plan.execute().expect("sync");
-        self.log.flushed(&plan);
+        self.log.on_flushed(&plan);
     }
 
     /// Returns the log and the guard that keeps its temporary directory alive.
@@ -91,7 +92,7 @@ impl Fixture {
         (self.log, self.root)
     }
 
-    pub(crate) fn open(&mut self, recovery: Recovery) -> &mut Log {
+    pub(crate) fn open(&mut self, recovery: RecoveryOptions) -> &mut Log {
         let log = Log::open(&self.directory, self.config.clone(), self.shared.clone(), recovery, 0);
         self.log = log.expect("open");
         &mut self.log
@@ -112,12 +113,11 @@ pub(crate) fn batch(count: i64, timestamp: i64) -> Bytes {
     builder.build().expect("build")
 }
 
-pub(crate) fn produced(count: i64) -> Bytes {
+pub(crate) fn produced_batch(count: i64) -> Bytes {
     batch(count, 0)
 }
 
-/// A batch of an idempotent producer.
-pub(crate) fn sequenced(producer_id: i64, epoch: i16, sequence: i32, count: i64) -> Bytes {
+pub(crate) fn idempotent_batch(producer_id: i64, epoch: i16, sequence: i32, count: i64) -> Bytes {
     let mut builder = BatchBuilder::new(0);
     builder.producer_id = producer_id;
     builder.producer_epoch = epoch;
@@ -163,7 +163,7 @@ pub(crate) fn read_all(log: &Log) -> Vec<Record> {
 }
 
 /// A batch of records with these keys and values, timestamps from `timestamp` on.
-pub(crate) fn keyed(records: &[(&[u8], Option<&[u8]>)], timestamp: i64) -> Bytes {
+pub(crate) fn keyed_batch(records: &[(&[u8], Option<&[u8]>)], timestamp: i64) -> Bytes {
     let mut builder = BatchBuilder::new(0);
     for (index, (key, value)) in records.iter().enumerate() {
         builder.push_next(timestamp + index as i64, Some(key), *value);
@@ -203,7 +203,7 @@ pub(crate) fn committed_offsets(log: &Log) -> Vec<i64> {
 }
 
 /// The files with this extension, in the order of their offsets.
-pub(crate) fn files_of_kind(directory: &Path, extension: &str) -> Vec<PathBuf> {
+pub(crate) fn files_with_extension(directory: &Path, extension: &str) -> Vec<PathBuf> {
     let paths = std::fs::read_dir(directory).expect("list").map(|it| it.expect("entry").path());
     let mut paths: Vec<_> =
         paths.filter(|it| it.extension().is_some_and(|it| it == extension)).collect();

@@ -11,11 +11,13 @@ use std::sync::{Mutex, MutexGuard};
 use std::thread;
 
 use bytes::Bytes;
-use partition_log::{Log, LogConfig, OffsetMap, Recovery, TransactionalWrite, Validated};
+use partition_log::{
+    Log, LogConfig, OffsetMap, RecoveryOptions, TransactionalWrite, ValidatedRecords,
+};
 use records::{AbortFilter, BatchBuilder, Record, RecordIter, batches};
 
 use crate::support::{Fixture, INFLATED_BYTES_MAX, headers, read_committed};
-use crate::transactions::{compacted, end};
+use crate::transactions::{compacted_config, end};
 
 const KEYS: u64 = 40;
 const PRODUCERS: u64 = 3;
@@ -41,7 +43,7 @@ fn lock(partition: &Mutex<Partition>) -> MutexGuard<'_, Partition> {
     partition.lock().expect("no other thread has failed")
 }
 
-fn table(writes: impl Iterator<Item = Write>) -> Table {
+fn latest_values(writes: impl Iterator<Item = Write>) -> Table {
     let mut latest = BTreeMap::new();
     latest.extend(writes);
     latest.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
@@ -58,27 +60,27 @@ struct Writer {
 }
 
 impl Writer {
-    fn below(&mut self, limit: u64) -> u64 {
+    fn random_below(&mut self, limit: u64) -> u64 {
         self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         (self.random >> 33) % limit
     }
 
     /// Appends a plain record, a transactional record or a marker.
     fn step(&mut self, Partition { log, committed, .. }: &mut Partition) {
-        let producer_id = self.below(PRODUCERS) as i64;
-        if self.below(3) == 0
+        let producer_id = self.random_below(PRODUCERS) as i64;
+        if self.random_below(3) == 0
             && let Some(writes) = self.open.remove(&producer_id)
         {
-            let commit = self.below(3) > 0;
+            let commit = self.random_below(3) > 0;
             end(log, producer_id, commit);
             return committed.extend(writes.into_iter().filter(|_| commit));
         }
         let offset = log.log_end_offset();
-        let key = Bytes::from(self.below(KEYS).to_string());
-        let value = (self.below(4) > 0).then(|| Bytes::from(offset.to_string()));
+        let key = Bytes::from(self.random_below(KEYS).to_string());
+        let value = (self.random_below(4) > 0).then(|| Bytes::from(offset.to_string()));
         let mut batch = BatchBuilder::new(0);
         batch.push_next(0, Some(&key), value.as_deref());
-        if self.below(2) == 0 {
+        if self.random_below(2) == 0 {
             log.append_as_leader(batch.build().unwrap(), 1, 0).unwrap();
             committed.insert(offset, (key, value));
             return;
@@ -93,7 +95,7 @@ impl Writer {
             bumps_epoch: false,
         };
         let guard = log.start_verification(&write, 0).unwrap();
-        let batch = Validated::new(batch.build().unwrap(), log.config(), 0).unwrap();
+        let batch = ValidatedRecords::new(batch.build().unwrap(), log.config(), 0).unwrap();
         log.append_validated(batch.with_guard(guard), 1, 0).unwrap();
         self.open.entry(producer_id).or_default().push((offset, (key, value)));
     }
@@ -110,7 +112,7 @@ fn flush(partition: &Mutex<Partition>, round: usize) {
     };
     if let Some(plan) = plan.unwrap() {
         plan.execute().unwrap();
-        lock(partition).log.flushed(&plan);
+        lock(partition).log.on_flushed(&plan);
     }
 }
 
@@ -170,13 +172,13 @@ fn compare(records: &[Record], committed: &BTreeMap<i64, Write>, end_offset: i64
         let offset = record.offset;
         assert_eq!(Some(&write_of(record)), committed.get(&offset), "at offset {offset}");
     }
-    let expected = table(committed.range(..end_offset).map(|(_, write)| write.clone()));
-    assert_eq!(table(records.iter().map(write_of)), expected, "below offset {end_offset}");
+    let expected = latest_values(committed.range(..end_offset).map(|(_, write)| write.clone()));
+    assert_eq!(latest_values(records.iter().map(write_of)), expected, "below offset {end_offset}");
 }
 
 fn run(seed: u64) {
     println!("seed {seed}");
-    let config = LogConfig { index_interval_bytes: 200, ..compacted(600 << (seed % 3)) };
+    let config = LogConfig { index_interval_bytes: 200, ..compacted_config(600 << (seed % 3)) };
     let fixture = Fixture::new(config.clone(), if seed.is_multiple_of(2) { 0 } else { 4000 });
     let (directory, shared) = (fixture.directory.clone(), fixture.shared.clone());
     let (log, _root) = fixture.into_parts();
@@ -203,7 +205,8 @@ fn run(seed: u64) {
     let stable_offset = log.last_stable_offset(end_offset);
     compare(&read_committed(&log, 0, end_offset), &committed, stable_offset);
 
-    let recovery = Recovery { recovery_point: log.recovery_point(), ..Recovery::default() };
+    let recovery =
+        RecoveryOptions { recovery_point: log.recovery_point(), ..RecoveryOptions::default() };
     drop(log);
     let recovered = Log::open(&directory, config, shared, recovery, 0).unwrap();
     assert_eq!(recovered.log_end_offset(), end_offset);

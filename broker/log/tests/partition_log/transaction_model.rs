@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::fs;
 
-use partition_log::{Log, LogConfig, Reason};
+use partition_log::{Log, LogConfig, RemovalReason};
 use proptest::prelude::*;
 
-use crate::support::{Fixture, files_of_kind, read_committed};
-use crate::transactions::{clean, compacted, end, write};
+use crate::support::{Fixture, files_with_extension, read_committed};
+use crate::transactions::{clean, compacted_config, end, write};
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -67,7 +67,7 @@ impl Model {
             Step::Replicate(lag) => self.high_watermark = self.high_watermark.max(end_offset - lag),
             Step::Truncate(by) => {
                 _ = log
-                    .truncate_to(self.high_watermark.max(end_offset - by), Reason::Diverged)
+                    .truncate_to(self.high_watermark.max(end_offset - by), RemovalReason::Diverged)
                     .unwrap()
             }
             Step::Clean if log.config().compact => clean(log, self.high_watermark, i64::MAX),
@@ -87,7 +87,7 @@ impl Model {
 
     fn restart(&mut self, step: &Step) {
         let directory = self.fixture.directory.clone();
-        let files = |kind| files_of_kind(&directory, kind);
+        let files = |kind| files_with_extension(&directory, kind);
         if let Step::PowerLoss = step {
             let synced = self.fixture.log.recovery_point();
             let is_synced =
@@ -107,7 +107,8 @@ impl Model {
             _ => Vec::new(),
         };
         lost.iter().for_each(|path| fs::remove_file(path).unwrap());
-        self.fixture.open(partition_log::Recovery { clean_shutdown: true, ..Default::default() });
+        self.fixture
+            .open(partition_log::RecoveryOptions { clean_shutdown: true, ..Default::default() });
     }
 
     /// The last stable offset, and the key and offset of each committed record below it.
@@ -168,7 +169,7 @@ proptest! {
         steps in prop::collection::vec(step(), 1..150),
         compact in any::<bool>(),
     ) {
-        let fixture = Fixture::new(LogConfig { compact, ..compacted(400) }, 2000);
+        let fixture = Fixture::new(LogConfig { compact, ..compacted_config(400) }, 2000);
         let mut model = Model { fixture, history: Vec::new(), high_watermark: 0 };
         for step in &steps {
             model.apply(step);

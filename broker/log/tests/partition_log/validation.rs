@@ -4,7 +4,7 @@ use std::io::Write;
 
 use bytes::Bytes;
 use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
-use partition_log::{AppendError, LogConfig, Reason, Validated};
+use partition_log::{AppendError, LogConfig, RemovalReason, ValidatedRecords};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -16,7 +16,7 @@ const DAY_MS: i64 = 86_400_000;
 const NOW_MS: i64 = 100 * DAY_MS;
 
 /// A batch as kafka-go writes it: the header's largest timestamp is that of the last record.
-fn timed(codec: Codec, timestamps: &[i64]) -> Bytes {
+fn batch_with_timestamps(codec: Codec, timestamps: &[i64]) -> Bytes {
     let mut builder = BatchBuilder::new(0);
     (builder.compression, builder.max_timestamp) = (codec, timestamps.last().copied());
     for (offset, &timestamp) in (0..).zip(timestamps) {
@@ -43,15 +43,16 @@ fn with_payload(batch: &[u8], codec: Codec, payload: &[u8]) -> Bytes {
     batch.into()
 }
 
-fn validate(batch: Bytes) -> Result<Validated, AppendError> {
-    Validated::new(batch, &LogConfig::KAFKA, NOW_MS)
+fn validate(batch: Bytes) -> Result<ValidatedRecords, AppendError> {
+    ValidatedRecords::new(batch, &LogConfig::KAFKA, NOW_MS)
 }
 
 #[test]
 fn retention_uses_the_newest_record_and_the_payload_is_stored_as_sent() {
     for codec in Codec::ALL {
         let mut fixture = Fixture::new(LogConfig::KAFKA, 0);
-        let batch = timed(codec, &[NOW_MS - 9 * DAY_MS, NOW_MS, NOW_MS - 8 * DAY_MS]);
+        let batch =
+            batch_with_timestamps(codec, &[NOW_MS - 9 * DAY_MS, NOW_MS, NOW_MS - 8 * DAY_MS]);
         fixture.log.append_as_leader(batch.clone(), 0, NOW_MS).unwrap();
         let log = fixture.reopen_unclean(0);
         assert_eq!(log.delete_old_segments(NOW_MS, 3).unwrap().segments, 0, "{codec}");
@@ -64,7 +65,7 @@ fn retention_uses_the_newest_record_and_the_payload_is_stored_as_sent() {
 fn nothing_is_allocated_per_record_and_contexts_are_reused() {
     for codec in Codec::ALL {
         let [few, many] = [1, 10_000].map(|count| {
-            let batch = timed(codec, &vec![NOW_MS; count]);
+            let batch = batch_with_timestamps(codec, &vec![NOW_MS; count]);
             validate(batch.clone()).unwrap();
             allocation_counter::measure(|| drop(validate(batch.clone()).unwrap()))
         });
@@ -80,7 +81,9 @@ fn a_large_record_is_streamed_up_to_the_budget() {
         builder.compression = *codec;
         builder.push_next(NOW_MS, None, Some(&vec![0; 2 << 20]));
         let (batch, size) = (builder.build().unwrap(), builder.size_bytes() - HEADER_BYTES);
-        let within = |mut budget| Validated::within(&batch, &LogConfig::KAFKA, NOW_MS, &mut budget);
+        let within = |mut budget| {
+            ValidatedRecords::with_budget(&batch, &LogConfig::KAFKA, NOW_MS, &mut budget)
+        };
         let allocated = allocation_counter::measure(|| {
             assert!(matches!(within(size - 1), Err(AppendError::DecompressedTooLarge { .. })));
             within(size).unwrap();
@@ -92,7 +95,7 @@ fn a_large_record_is_streamed_up_to_the_budget() {
 #[test]
 fn every_truncation_is_rejected_and_does_not_affect_the_next_batch() {
     for codec in Codec::ALL {
-        let batch = timed(codec, &[1, 2, 3]);
+        let batch = batch_with_timestamps(codec, &[1, 2, 3]);
         for end in HEADER_BYTES..batch.len() {
             let truncated = with_payload(&batch, codec, &batch[HEADER_BYTES..end]);
             assert!(validate(truncated).is_err(), "{codec}: {end} of {} bytes", batch.len());
@@ -103,7 +106,7 @@ fn every_truncation_is_rejected_and_does_not_affect_the_next_batch() {
 
 #[test]
 fn the_framings_that_kafka_consumers_read_are_accepted() {
-    let batch = timed(Codec::None, &[NOW_MS; 10]);
+    let batch = batch_with_timestamps(Codec::None, &[NOW_MS; 10]);
     let records = &batch[HEADER_BYTES..];
     let accepts = |codec, payload: &[u8]| validate(with_payload(&batch, codec, payload)).is_ok();
     let lz4 = |info| {
@@ -144,7 +147,7 @@ fn wrong_offset_deltas_are_renumbered() {
 
 #[test]
 fn record_errors_are_counted_in_full_and_listed_up_to_a_bound() {
-    let rejected = validate(timed(Codec::Lz4, &[NOW_MS + DAY_MS; 1500]));
+    let rejected = validate(batch_with_timestamps(Codec::Lz4, &[NOW_MS + DAY_MS; 1500]));
     let Err(AppendError::Records(errors)) = rejected else { panic!("{rejected:?}") };
     assert_eq!((errors.total, errors.listed.len()), (1500, 1000));
 }
@@ -152,8 +155,9 @@ fn record_errors_are_counted_in_full_and_listed_up_to_a_bound() {
 #[test]
 fn header_only_validation_applies_to_compressed_batches_of_uncompacted_topics() {
     let trusting = LogConfig { validate_compressed_records: false, ..LogConfig::KAFKA };
-    let accepts =
-        |config, codec, times: &[i64]| Validated::new(timed(codec, times), config, NOW_MS).is_ok();
+    let accepts = |config, codec, times: &[i64]| {
+        ValidatedRecords::new(batch_with_timestamps(codec, times), config, NOW_MS).is_ok()
+    };
     let hidden = [NOW_MS, NOW_MS + DAY_MS, NOW_MS];
     assert!(accepts(&trusting, Codec::Zstd, &hidden));
     assert!(!accepts(&trusting, Codec::None, &hidden));
@@ -168,7 +172,7 @@ proptest! {
     #[test]
     fn an_accepted_batch_is_readable(codec in 0usize..5, at in any::<prop::sample::Index>(), mask in 1u8..) {
         let codec = Codec::ALL[codec];
-        let batch = timed(codec, &[1, 2, 3]);
+        let batch = batch_with_timestamps(codec, &[1, 2, 3]);
         let mut payload = batch[HEADER_BYTES..].to_vec();
         *at.get_mut(&mut payload) ^= mask;
         let mut fixture = Fixture::new(LogConfig::KAFKA, 0);
@@ -192,9 +196,9 @@ proptest! {
         let config = LogConfig { segment_bytes: 700, index_interval_bytes: 1, ..LogConfig::KAFKA };
         let mut fixture = Fixture::new(config, 0);
         for timestamps in &batches {
-            fixture.log.append_as_leader(timed(Codec::None, timestamps), 0, 0).unwrap();
+            fixture.log.append_as_leader(batch_with_timestamps(Codec::None, timestamps), 0, 0).unwrap();
         }
-        fixture.log.advance_log_start_offset(start, Reason::DeleteRecords).unwrap();
+        fixture.log.advance_log_start_offset(start, RemovalReason::DeleteRecords).unwrap();
         let visible = (0..start + length).zip(batches.concat()).skip(start as usize);
         let expected = visible.filter(|(_, timestamp)| *timestamp >= 0).min_by_key(|(_, timestamp)| -timestamp);
         let found = fixture.log.offset_of_max_timestamp(start + length).unwrap().execute().unwrap();

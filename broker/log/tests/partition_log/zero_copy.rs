@@ -4,9 +4,9 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::Ordering::Acquire;
 
-use partition_log::{Log, LogConfig, Read, Reason, Recovery};
+use partition_log::{Log, LogConfig, PlannedRead, RecoveryOptions, RemovalReason};
 
-use crate::support::{Fixture, keyed};
+use crate::support::{Fixture, keyed_batch};
 
 #[test]
 fn a_region_starts_like_an_ordinary_read_and_ends_below_the_limit() {
@@ -14,15 +14,16 @@ fn a_region_starts_like_an_ordinary_read_and_ends_below_the_limit() {
     // Use a real disk, because tmpfs does not report whether a page is cached.
     let disk = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     fixture.directory = disk.path().join("orders-0");
-    let log = fixture.open(Recovery::default());
+    let log = fixture.open(RecoveryOptions::default());
     for _ in 0..250 {
-        log.append_as_leader(keyed(&[(&b"key"[..], Some(&[7; 1500][..])); 2], 0), 0, 0).unwrap();
+        log.append_as_leader(keyed_batch(&[(&b"key"[..], Some(&[7; 1500][..])); 2], 0), 0, 0)
+            .unwrap();
     }
     let mut regions = 0;
     for from in (0..500).step_by(37) {
         for (limit, bytes_max) in (from + 1..=500).step_by(7).zip([100_000, 1 << 20].iter().cycle())
         {
-            let Read::Cold(read) = log.read(from, *bytes_max, limit, true).unwrap() else {
+            let PlannedRead::Cold(read) = log.read(from, *bytes_max, limit, true).unwrap() else {
                 panic!()
             };
             let Some((file, bytes)) = read.cached_region() else { continue };
@@ -41,14 +42,14 @@ fn a_region_starts_like_an_ordinary_read_and_ends_below_the_limit() {
 fn a_truncation_invalidates_only_the_regions_planned_before_it() {
     let mut fixture = Fixture::new(LogConfig::KAFKA, 0);
     for _ in 0..10 {
-        fixture.log.append_as_leader(keyed(&[(b"key", Some(b"value"))], 0), 0, 0).unwrap();
+        fixture.log.append_as_leader(keyed_batch(&[(b"key", Some(b"value"))], 0), 0, 0).unwrap();
     }
     let plan = |log: &Log| match log.read(0, 1000, 10, true).unwrap() {
-        Read::Cold(read) => read.truncation_flag(),
-        Read::Tail(_) => panic!("the tail cache is disabled"),
+        PlannedRead::Cold(read) => read.truncation_flag(),
+        PlannedRead::Tail(_) => panic!("the tail cache is disabled"),
     };
     let before = plan(&fixture.log);
     assert!(!before.load(Acquire));
-    fixture.log.truncate_to(5, Reason::Diverged).unwrap();
+    fixture.log.truncate_to(5, RemovalReason::Diverged).unwrap();
     assert!(before.load(Acquire) && !plan(&fixture.log).load(Acquire));
 }

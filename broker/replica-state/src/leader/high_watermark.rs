@@ -61,40 +61,40 @@ mod tests {
     #[test]
     fn the_high_watermark_never_decreases() {
         let mut leader = Leader::new(1, &partition(&[1, 2], &[1, 2]), 10, 0);
-        leader.fetched(2, 1, 3, 10, 5);
+        leader.record_fetch(2, 1, 3, 10, 5);
         assert_eq!(leader.high_watermark(8, 10, 1), 8);
     }
 
     #[test]
     fn a_fetch_with_a_stale_broker_epoch_is_ignored() {
         let mut leader = Leader::new(1, &partition(&[1, 2], &[1, 2]), 0, 0);
-        assert!(leader.fetched(2, 4, 6, 10, 1));
-        assert!(!leader.fetched(2, 3, 10, 10, 2), "the machine lost it with its power");
+        assert!(leader.record_fetch(2, 4, 6, 10, 1));
+        assert!(!leader.record_fetch(2, 3, 10, 10, 2), "the machine lost it with its power");
         assert_eq!(leader.high_watermark(0, 10, 1), 6);
         assert_eq!(leader.broker_epoch(2), 4);
     }
 
     #[test]
-    fn a_pending_expansion_holds_the_high_watermark_and_a_pending_shrink_does_not_free_it() {
+    fn a_pending_isr_change_limits_the_high_watermark_to_the_maximal_isr() {
         let mut leader = Leader::new(1, &partition(&[1, 2, 3], &[1, 2]), 0, 0);
-        leader.fetched(2, 1, 10, 10, 1);
-        leader.fetched(3, 1, 6, 10, 1);
-        leader.propose(BTreeSet::from([1, 2, 3]));
+        leader.record_fetch(2, 1, 10, 10, 1);
+        leader.record_fetch(3, 1, 6, 10, 1);
+        leader.mark_isr_pending(BTreeSet::from([1, 2, 3]));
         assert_eq!(leader.high_watermark(0, 10, 2), 6);
-        leader.withdraw();
-        leader.propose(BTreeSet::from([1]));
-        leader.fetched(2, 1, 7, 10, 2);
+        leader.clear_pending_isr();
+        leader.mark_isr_pending(BTreeSet::from([1]));
+        leader.record_fetch(2, 1, 7, 10, 2);
         assert_eq!(leader.high_watermark(6, 10, 1), 7);
     }
 
     #[test]
     fn a_follower_joins_only_with_the_log_start_of_its_leader() {
         let mut leader = Leader::new(1, &partition(&[1, 2], &[1]), 10, 0);
-        leader.fetched(2, 1, 10, 10, 1);
+        leader.record_fetch(2, 1, 10, 10, 1);
         leader.update_log_start(2, 0, 10);
-        assert!(!leader.may_join(2, 10));
+        assert!(!leader.may_join_isr(2, 10));
         leader.update_log_start(2, 10, 10);
-        assert!(leader.may_join(2, 10));
+        assert!(leader.may_join_isr(2, 10));
     }
 
     #[test]

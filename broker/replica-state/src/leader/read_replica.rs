@@ -25,7 +25,7 @@ struct Redirect {
 pub(super) struct Redirects(VecDeque<Redirect>);
 
 impl Redirects {
-    fn try_again(&mut self, consumer: u64, offset: i64) -> bool {
+    fn try_redirect(&mut self, consumer: u64, offset: i64) -> bool {
         let known = self.0.iter().position(|it| it.consumer == consumer);
         let previous = known.and_then(|at| self.0.remove(at)).filter(|it| it.offset == offset);
         let attempts = previous.map_or(1, |it| it.attempts.saturating_add(1));
@@ -38,7 +38,7 @@ impl Redirects {
 }
 
 impl Leader {
-    pub(crate) fn read_replica(
+    pub(crate) fn preferred_read_replica(
         &mut self,
         consumer: u64,
         offset: i64,
@@ -50,7 +50,7 @@ impl Leader {
                 && (it.log_start_offset..=it.log_end_offset).contains(&offset)
         });
         let (&id, _) = suitable.max_by_key(|(_, it)| it.log_end_offset)?;
-        self.redirects.try_again(consumer, offset).then_some(id)
+        self.redirects.try_redirect(consumer, offset).then_some(id)
     }
 }
 
@@ -65,7 +65,7 @@ mod tests {
         let mut leader =
             Leader::new(1, &metadata::Partition { isr: vec![1, 2, 3].into(), ..partition }, 10, 0);
         for (id, start, end) in [(2, 0, 8), (3, 5, 9), (4, 0, 10)] {
-            leader.fetched(id, 1, end, 10, 0);
+            leader.record_fetch(id, 1, end, 10, 0);
             leader.update_log_start(id, start, 0);
         }
         leader
@@ -73,17 +73,19 @@ mod tests {
 
     #[test]
     fn the_most_advanced_in_sync_candidate_with_the_offset_is_selected() {
-        let selected = [4, 5, 10].map(|offset| leader().read_replica(0, offset, &[2, 3, 4]));
+        let selected =
+            [4, 5, 10].map(|offset| leader().preferred_read_replica(0, offset, &[2, 3, 4]));
         assert_eq!(selected, [Some(2), Some(3), None]);
-        assert_eq!(leader().read_replica(0, 5, &[2]), Some(2));
+        assert_eq!(leader().preferred_read_replica(0, 5, &[2]), Some(2));
     }
 
     #[test]
     fn the_leader_serves_a_consumer_that_keeps_returning() {
         let mut leader = leader();
         let fetches = [(7, 5), (7, 5), (7, 5), (7, 5), (8, 5), (7, 6)];
-        let redirected =
-            fetches.map(|(consumer, offset)| leader.read_replica(consumer, offset, &[2]).is_some());
+        let redirected = fetches.map(|(consumer, offset)| {
+            leader.preferred_read_replica(consumer, offset, &[2]).is_some()
+        });
         assert_eq!(redirected, [true, true, true, false, true, true]);
     }
 }

@@ -7,23 +7,26 @@ use kafka::messages::*;
 use security::Operation::{Alter, AlterConfigs, Describe, DescribeConfigs};
 use strays::{StraysRequest, StraysResponse};
 
-use super::{Access, Gate, Verdict, amend, map, message, require, requires};
+use super::{
+    Authorize, AuthorizeResult, RequestAuthorizer, error_message, filter_response, map, require,
+    requires,
+};
 
-requires!(DescribeAclsRequest, |_, gate| gate.cluster(Describe), error_message);
-requires!(DescribeLogDirsRequest, |_, gate| gate.cluster(Describe));
-requires!(DescribeQuorumRequest, |_, gate| gate.cluster(Describe), error_message);
-requires!(ListConfigResourcesRequest, |_, gate| gate.cluster(DescribeConfigs));
-requires!(ListPartitionReassignmentsRequest, |_, gate| gate.cluster(Describe), error_message);
-requires!(UnregisterBrokerRequest, |_, gate| gate.cluster(Alter), error_message);
-requires!(UpdateFeaturesRequest, |_, gate| gate.cluster(Alter), error_message);
+requires!(DescribeAclsRequest, |_, gate| gate.check_cluster(Describe), error_message);
+requires!(DescribeLogDirsRequest, |_, gate| gate.check_cluster(Describe));
+requires!(DescribeQuorumRequest, |_, gate| gate.check_cluster(Describe), error_message);
+requires!(ListConfigResourcesRequest, |_, gate| gate.check_cluster(DescribeConfigs));
+requires!(ListPartitionReassignmentsRequest, |_, gate| gate.check_cluster(Describe), error_message);
+requires!(UnregisterBrokerRequest, |_, gate| gate.check_cluster(Alter), error_message);
+requires!(UpdateFeaturesRequest, |_, gate| gate.check_cluster(Alter), error_message);
 requires!(ApiVersionsRequest, |_, _gate| Ok(()));
 requires!(SaslAuthenticateRequest, |_, _gate| Ok(()));
 requires!(SaslHandshakeRequest, |_, _gate| Ok(()));
 
-impl Access for DescribeClusterRequest {
-    fn authorize(&mut self, _: &Gate) -> Verdict<DescribeClusterResponse> {
+impl Authorize for DescribeClusterRequest {
+    fn authorize(&mut self, _: &RequestAuthorizer) -> AuthorizeResult<DescribeClusterResponse> {
         let include_operations = self.include_cluster_authorized_operations;
-        amend(move |response: &mut DescribeClusterResponse, gate| {
+        filter_response(move |response: &mut DescribeClusterResponse, gate| {
             if include_operations && response.error_code == 0 {
                 response.cluster_authorized_operations = gate.cluster_operations();
             }
@@ -31,24 +34,24 @@ impl Access for DescribeClusterRequest {
     }
 }
 
-impl Access for CreateAclsRequest {
-    fn authorize(&mut self, gate: &Gate) -> Verdict<CreateAclsResponse> {
-        require(gate.cluster(Alter), |error| CreateAclsResponse {
+impl Authorize for CreateAclsRequest {
+    fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<CreateAclsResponse> {
+        require(gate.check_cluster(Alter), |error| CreateAclsResponse {
             results: map(&self.creations, |_| create_acls::AclCreationResult {
                 error_code: error.code(),
-                error_message: message(error),
+                error_message: error_message(error),
             }),
             ..Default::default()
         })
     }
 }
 
-impl Access for DeleteAclsRequest {
-    fn authorize(&mut self, gate: &Gate) -> Verdict<DeleteAclsResponse> {
-        require(gate.cluster(Alter), |error| DeleteAclsResponse {
+impl Authorize for DeleteAclsRequest {
+    fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<DeleteAclsResponse> {
+        require(gate.check_cluster(Alter), |error| DeleteAclsResponse {
             filter_results: map(&self.filters, |_| delete_acls::DeleteAclsFilterResult {
                 error_code: error.code(),
-                error_message: message(error),
+                error_message: error_message(error),
                 matching_acls: Vec::new(),
             }),
             ..Default::default()
@@ -56,37 +59,46 @@ impl Access for DeleteAclsRequest {
     }
 }
 
-impl Access for DescribeClientQuotasRequest {
-    fn authorize(&mut self, gate: &Gate) -> Verdict<DescribeClientQuotasResponse> {
-        require(gate.cluster(DescribeConfigs), |error| DescribeClientQuotasResponse {
+impl Authorize for DescribeClientQuotasRequest {
+    fn authorize(
+        &mut self,
+        gate: &RequestAuthorizer,
+    ) -> AuthorizeResult<DescribeClientQuotasResponse> {
+        require(gate.check_cluster(DescribeConfigs), |error| DescribeClientQuotasResponse {
             error_code: error.code(),
-            error_message: message(error),
+            error_message: error_message(error),
             entries: None,
             ..Default::default()
         })
     }
 }
 
-impl Access for AlterClientQuotasRequest {
-    fn authorize(&mut self, gate: &Gate) -> Verdict<AlterClientQuotasResponse> {
-        require(gate.cluster(AlterConfigs), |error| AlterClientQuotasResponse {
+impl Authorize for AlterClientQuotasRequest {
+    fn authorize(
+        &mut self,
+        gate: &RequestAuthorizer,
+    ) -> AuthorizeResult<AlterClientQuotasResponse> {
+        require(gate.check_cluster(AlterConfigs), |error| AlterClientQuotasResponse {
             entries: map(&self.entries, |it| {
-                crate::api::client_quotas::result(it, Err(error.into()))
+                crate::api::client_quotas::alteration_result(it, Err(error.into()))
             }),
             ..Default::default()
         })
     }
 }
 
-impl Access for DescribeUserScramCredentialsRequest {
-    fn authorize(&mut self, gate: &Gate) -> Verdict<DescribeUserScramCredentialsResponse> {
+impl Authorize for DescribeUserScramCredentialsRequest {
+    fn authorize(
+        &mut self,
+        gate: &RequestAuthorizer,
+    ) -> AuthorizeResult<DescribeUserScramCredentialsResponse> {
         use describe_user_scram_credentials::DescribeUserScramCredentialsResult as UserResult;
-        require(gate.cluster(Describe), |error| DescribeUserScramCredentialsResponse {
+        require(gate.check_cluster(Describe), |error| DescribeUserScramCredentialsResponse {
             error_code: error.code(),
-            error_message: message(error),
+            error_message: error_message(error),
             results: map(self.users.as_deref().unwrap_or_default(), |_| UserResult {
                 error_code: error.code(),
-                error_message: message(error),
+                error_message: error_message(error),
                 ..Default::default()
             }),
             ..Default::default()
@@ -94,14 +106,20 @@ impl Access for DescribeUserScramCredentialsRequest {
     }
 }
 
-impl Access for AlterUserScramCredentialsRequest {
-    fn authorize(&mut self, gate: &Gate) -> Verdict<AlterUserScramCredentialsResponse> {
+impl Authorize for AlterUserScramCredentialsRequest {
+    fn authorize(
+        &mut self,
+        gate: &RequestAuthorizer,
+    ) -> AuthorizeResult<AlterUserScramCredentialsResponse> {
         use alter_user_scram_credentials::AlterUserScramCredentialsResult as UserResult;
-        require(gate.cluster(Alter), |error| {
+        require(gate.check_cluster(Alter), |error| {
             let mut users: BTreeSet<_> = self.deletions.iter().map(|it| it.name.clone()).collect();
             users.extend(self.upsertions.iter().map(|it| it.name.clone()));
-            let denial =
-                |user| UserResult { user, error_code: error.code(), error_message: message(error) };
+            let denial = |user| UserResult {
+                user,
+                error_code: error.code(),
+                error_message: error_message(error),
+            };
             AlterUserScramCredentialsResponse {
                 results: users.into_iter().map(denial).collect(),
                 ..Default::default()
@@ -110,17 +128,17 @@ impl Access for AlterUserScramCredentialsRequest {
     }
 }
 
-impl Access for ElectLeadersRequest {
-    fn authorize(&mut self, gate: &Gate) -> Verdict<ElectLeadersResponse> {
+impl Authorize for ElectLeadersRequest {
+    fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<ElectLeadersResponse> {
         let topics = self.topic_partitions.as_deref().unwrap_or_default();
-        require(gate.cluster(Alter), |error| ElectLeadersResponse {
+        require(gate.check_cluster(Alter), |error| ElectLeadersResponse {
             error_code: if gate.context.version >= 1 { error.code() } else { 0 },
             replica_election_results: map(topics, |topic| elect_leaders::ReplicaElectionResult {
                 topic: topic.topic.clone(),
                 partition_result: map(&topic.partitions, |it| elect_leaders::PartitionResult {
                     partition_id: *it,
                     error_code: error.code(),
-                    error_message: message(error),
+                    error_message: error_message(error),
                 }),
             }),
             ..Default::default()
@@ -128,20 +146,23 @@ impl Access for ElectLeadersRequest {
     }
 }
 
-impl Access for AlterPartitionReassignmentsRequest {
-    fn authorize(&mut self, gate: &Gate) -> Verdict<AlterPartitionReassignmentsResponse> {
+impl Authorize for AlterPartitionReassignmentsRequest {
+    fn authorize(
+        &mut self,
+        gate: &RequestAuthorizer,
+    ) -> AuthorizeResult<AlterPartitionReassignmentsResponse> {
         use alter_partition_reassignments::{
             ReassignablePartitionResponse, ReassignableTopicResponse,
         };
-        require(gate.cluster(Alter), |error| AlterPartitionReassignmentsResponse {
+        require(gate.check_cluster(Alter), |error| AlterPartitionReassignmentsResponse {
             error_code: error.code(),
-            error_message: message(error),
+            error_message: error_message(error),
             responses: map(&self.topics, |topic| ReassignableTopicResponse {
                 name: topic.name.clone(),
                 partitions: map(&topic.partitions, |it| ReassignablePartitionResponse {
                     partition_index: it.partition_index,
                     error_code: error.code(),
-                    error_message: message(error),
+                    error_message: error_message(error),
                 }),
             }),
             ..Default::default()
@@ -149,18 +170,21 @@ impl Access for AlterPartitionReassignmentsRequest {
     }
 }
 
-impl Access for AlterReplicaLogDirsRequest {
-    fn authorize(&mut self, gate: &Gate) -> Verdict<AlterReplicaLogDirsResponse> {
-        require(gate.cluster(Alter), |error| {
+impl Authorize for AlterReplicaLogDirsRequest {
+    fn authorize(
+        &mut self,
+        gate: &RequestAuthorizer,
+    ) -> AuthorizeResult<AlterReplicaLogDirsResponse> {
+        require(gate.check_cluster(Alter), |error| {
             crate::api::alter_replica_log_dirs::respond(self, |_, _, _| error)
         })
     }
 }
 
-impl Access for StraysRequest {
-    fn authorize(&mut self, gate: &Gate) -> Verdict<StraysResponse> {
+impl Authorize for StraysRequest {
+    fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<StraysResponse> {
         let operation = if matches!(self, Self::List | Self::Status) { Describe } else { Alter };
-        require(gate.cluster(operation), |error| StraysResponse {
+        require(gate.check_cluster(operation), |error| StraysResponse {
             error: Some(format!(
                 "this requires the {operation} permission on the cluster ({error})"
             )),
@@ -169,8 +193,8 @@ impl Access for StraysRequest {
     }
 }
 
-impl Access for EventsRequest {
-    fn authorize(&mut self, gate: &Gate) -> Verdict<EventsResponse> {
-        require(gate.cluster(Describe), crate::api::events::error_response)
+impl Authorize for EventsRequest {
+    fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<EventsResponse> {
+        require(gate.check_cluster(Describe), crate::api::events::error_response)
     }
 }

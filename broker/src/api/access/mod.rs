@@ -1,4 +1,4 @@
-//! The authorization rule of every request type. A type without an [`Access`] implementation cannot
+//! The authorization rule of every request type. A type without an [`Authorize`] implementation cannot
 //! be routed.
 //!
 //! A rule removes the denied items from the request, so a handler sees only the permitted items and
@@ -24,48 +24,54 @@ use security::{Action, CLUSTER_NAME, Operation, ResourceType};
 use super::Context;
 use super::error::authorization_error;
 
-pub(super) trait Access: Request {
+pub(super) trait Authorize: Request {
     /// Removes the denied parts of the request. `Err` holds the complete response to a denied
     /// request, for which the handler is not called.
-    fn authorize(&mut self, gate: &Gate) -> Verdict<Self::Response>;
+    fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<Self::Response>;
 }
 
-pub(super) type Verdict<M> = Result<Option<Amendment<M>>, M>;
-pub(super) type Amendment<M> = Box<dyn FnOnce(&mut M, &Gate) + Send>;
+pub(super) type AuthorizeResult<M> = Result<Option<ResponseFilter<M>>, M>;
+pub(super) type ResponseFilter<M> = Box<dyn FnOnce(&mut M, &RequestAuthorizer) + Send>;
 
-fn amend<M>(amendment: impl FnOnce(&mut M, &Gate) + Send + 'static) -> Verdict<M> {
-    Ok(Some(Box::new(amendment)))
+fn filter_response<M>(
+    response_filter: impl FnOnce(&mut M, &RequestAuthorizer) + Send + 'static,
+) -> AuthorizeResult<M> {
+    Ok(Some(Box::new(response_filter)))
 }
 
 /// Appends the error entries of the `denied` items to the response field that `list` selects, once
 /// the handler has run.
-fn append<M: 'static, T: Send + 'static>(
+fn append_denied<M: 'static, T: Send + 'static>(
     denied: Vec<T>,
     list: fn(&mut M) -> &mut Vec<T>,
-) -> Verdict<M> {
+) -> AuthorizeResult<M> {
     if denied.is_empty() {
         Ok(None)
     } else {
-        amend(move |response, _| list(response).extend(denied))
+        filter_response(move |response, _| list(response).extend(denied))
     }
 }
 
 /// Allows or denies a whole request.
-fn require<M>(check: Result<(), ErrorCode>, denial: impl FnOnce(ErrorCode) -> M) -> Verdict<M> {
+fn require<M>(
+    check: Result<(), ErrorCode>,
+    denial: impl FnOnce(ErrorCode) -> M,
+) -> AuthorizeResult<M> {
     check.map(|()| None).map_err(denial)
 }
 
 /// Requires Read on the group for a request that may wait for a rebalance. The permission is
 /// checked again after the wait, because it may have been revoked.
 fn require_membership<M>(
-    gate: &Gate,
+    gate: &RequestAuthorizer,
     group_id: &Str,
     denial: impl Fn(ErrorCode) -> M + Send + 'static,
-) -> Verdict<M> {
-    gate.group(Operation::Read, group_id).map_err(&denial)?;
+) -> AuthorizeResult<M> {
+    gate.check_group(Operation::Read, group_id).map_err(&denial)?;
     let group_id = group_id.clone();
-    amend(move |response, gate| {
-        if !gate.context.can(&gate.image, Operation::Read.on(ResourceType::Group, &group_id)) {
+    filter_response(move |response, gate| {
+        if !gate.context.is_allowed(&gate.image, Operation::Read.on(ResourceType::Group, &group_id))
+        {
             *response = denial(ErrorCode::GroupAuthorizationFailed);
         }
     })
@@ -87,21 +93,21 @@ fn map<T, U>(items: &[T], convert: impl Fn(&T) -> U) -> Vec<U> {
     items.iter().map(convert).collect()
 }
 
-fn message(error: ErrorCode) -> Option<Str> {
+fn error_message(error: ErrorCode) -> Option<Str> {
     Some(Str::from_static(error.message()))
 }
 
-/// Implements [`Access`] for a request that needs one permission, and whose response has a
+/// Implements [`Authorize`] for a request that needs one permission, and whose response has a
 /// top-level error code.
 macro_rules! requires {
     ($request:ty, |$it:pat_param, $gate:ident| $check:expr $(, $message:ident)?) => {
-        impl Access for $request {
-            fn authorize(&mut self, $gate: &Gate) -> Verdict<Self::Response> {
+        impl Authorize for $request {
+            fn authorize(&mut self, $gate: &RequestAuthorizer) -> AuthorizeResult<Self::Response> {
                 type Response = <$request as kafka::Request>::Response;
                 let $it = &*self;
                 super::require($check, |error| Response {
                     error_code: error.code(),
-                    $($message: super::message(error),)?
+                    $($message: super::error_message(error),)?
                     ..Default::default()
                 })
             }
@@ -111,12 +117,12 @@ macro_rules! requires {
 use requires;
 
 /// Authorizes the actions of one request against the ACLs of one metadata image.
-pub(super) struct Gate {
+pub(super) struct RequestAuthorizer {
     context: Context,
     image: Arc<ClusterImage>,
 }
 
-impl Gate {
+impl RequestAuthorizer {
     /// Creates the authorization gate for a request, or `None` if no ACLs apply to the caller.
     pub(super) fn new(context: &Context) -> Option<Self> {
         context
@@ -129,32 +135,32 @@ impl Gate {
         is_allowed.then_some(()).ok_or(authorization_error(action.resource_type))
     }
 
-    fn cluster(&self, operation: Operation) -> Result<(), ErrorCode> {
+    fn check_cluster(&self, operation: Operation) -> Result<(), ErrorCode> {
         self.check(operation.on_cluster())
     }
 
-    fn group(&self, operation: Operation, id: &str) -> Result<(), ErrorCode> {
+    fn check_group(&self, operation: Operation, id: &str) -> Result<(), ErrorCode> {
         self.check(operation.on(ResourceType::Group, id))
     }
 
-    fn transactional_id(&self, operation: Operation, id: &str) -> Result<(), ErrorCode> {
+    fn check_transactional_id(&self, operation: Operation, id: &str) -> Result<(), ErrorCode> {
         self.check(operation.on(ResourceType::TransactionalId, id))
     }
 
-    fn topic(&self, operation: Operation, name: &str) -> Result<(), ErrorCode> {
+    fn check_topic(&self, operation: Operation, name: &str) -> Result<(), ErrorCode> {
         self.check(operation.on(ResourceType::Topic, name))
     }
 
     /// Authorizes an operation on a topic given by name or id. An unknown id is rejected, because
     /// the handler might otherwise find it in a newer metadata image and serve the topic without
     /// authorization.
-    pub(super) fn topic_or_id(
+    pub(super) fn check_topic_or_id(
         &self,
         operation: Operation,
         name: &str,
         id: Uuid,
     ) -> Result<(), ErrorCode> {
-        self.topic(operation, self.topic_name(name, id).ok_or(ErrorCode::UnknownTopicId)?)
+        self.check_topic(operation, self.topic_name(name, id).ok_or(ErrorCode::UnknownTopicId)?)
     }
 
     fn topic_name<'a>(&'a self, name: &'a str, id: Uuid) -> Option<&'a str> {
@@ -163,23 +169,24 @@ impl Gate {
 
     /// Whether the caller has `operation` on the cluster. A denial is not logged, because the check
     /// then falls back to a permission on the individual resource.
-    fn has_on_cluster(&self, operation: Operation) -> bool {
+    fn has_cluster_permission(&self, operation: Operation) -> bool {
         self.context.is_granted(&self.image, operation.on_cluster())
     }
 
     fn can_describe(&self, resource_type: ResourceType, name: &str) -> bool {
-        self.context.can(&self.image, Operation::Describe.on(resource_type, name))
+        self.context.is_allowed(&self.image, Operation::Describe.on(resource_type, name))
     }
 
     /// The bit field of authorized operations (KIP-430).
-    fn operations(&self, resource_type: ResourceType, name: &str) -> i32 {
+    fn authorized_operations(&self, resource_type: ResourceType, name: &str) -> i32 {
         let all = resource_type.operations().iter();
-        let allowed = all.filter(|it| self.context.can(&self.image, it.on(resource_type, name)));
+        let allowed =
+            all.filter(|it| self.context.is_allowed(&self.image, it.on(resource_type, name)));
         allowed.fold(0, |bits, it| bits | (1 << it.code()))
     }
 
     fn cluster_operations(&self) -> i32 {
-        self.cluster(Operation::Describe)
-            .map_or(0, |()| self.operations(ResourceType::Cluster, CLUSTER_NAME))
+        self.check_cluster(Operation::Describe)
+            .map_or(0, |()| self.authorized_operations(ResourceType::Cluster, CLUSTER_NAME))
     }
 }

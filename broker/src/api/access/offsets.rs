@@ -10,14 +10,17 @@ use kafka::messages::txn_offset_commit::*;
 use security::Operation::{Delete, Describe, Read, Write};
 use security::ResourceType::Topic;
 
-use super::{Access, Gate, Verdict, amend, append, map, remove_denied, require};
+use super::{
+    Authorize, AuthorizeResult, RequestAuthorizer, append_denied, filter_response, map,
+    remove_denied, require,
+};
 
-impl Access for OffsetCommitRequest {
-    fn authorize(&mut self, gate: &Gate) -> Verdict<OffsetCommitResponse> {
-        let group = gate.group(Read, &self.group_id);
+impl Authorize for OffsetCommitRequest {
+    fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<OffsetCommitResponse> {
+        let group = gate.check_group(Read, &self.group_id);
         let topics = remove_denied(
             &mut self.topics,
-            |topic| group.and_then(|()| gate.topic_or_id(Read, &topic.name, topic.topic_id)),
+            |topic| group.and_then(|()| gate.check_topic_or_id(Read, &topic.name, topic.topic_id)),
             |topic, error| OffsetCommitResponseTopic {
                 name: topic.name.clone(),
                 topic_id: topic.topic_id,
@@ -30,18 +33,18 @@ impl Access for OffsetCommitRequest {
         if self.topics.is_empty() {
             return Err(OffsetCommitResponse { topics, ..Default::default() });
         }
-        append(topics, |response| &mut response.topics)
+        append_denied(topics, |response| &mut response.topics)
     }
 }
 
-impl Access for TxnOffsetCommitRequest {
-    fn authorize(&mut self, gate: &Gate) -> Verdict<TxnOffsetCommitResponse> {
+impl Authorize for TxnOffsetCommitRequest {
+    fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<TxnOffsetCommitResponse> {
         let group = gate
-            .transactional_id(Write, &self.transactional_id)
-            .and_then(|()| gate.group(Read, &self.group_id));
+            .check_transactional_id(Write, &self.transactional_id)
+            .and_then(|()| gate.check_group(Read, &self.group_id));
         let topics = remove_denied(
             &mut self.topics,
-            |topic| group.and_then(|()| gate.topic(Read, &topic.name)),
+            |topic| group.and_then(|()| gate.check_topic(Read, &topic.name)),
             |topic, error| TxnOffsetCommitResponseTopic {
                 name: topic.name.clone(),
                 partitions: map(&topic.partitions, |it| TxnOffsetCommitResponsePartition {
@@ -53,19 +56,19 @@ impl Access for TxnOffsetCommitRequest {
         if self.topics.is_empty() {
             return Err(TxnOffsetCommitResponse { topics, ..Default::default() });
         }
-        append(topics, |response| &mut response.topics)
+        append_denied(topics, |response| &mut response.topics)
     }
 }
 
-impl Access for OffsetDeleteRequest {
-    fn authorize(&mut self, gate: &Gate) -> Verdict<OffsetDeleteResponse> {
-        require(gate.group(Delete, &self.group_id), |error| OffsetDeleteResponse {
+impl Authorize for OffsetDeleteRequest {
+    fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<OffsetDeleteResponse> {
+        require(gate.check_group(Delete, &self.group_id), |error| OffsetDeleteResponse {
             error_code: error.code(),
             ..Default::default()
         })?;
         let denied = remove_denied(
             &mut self.topics,
-            |topic| gate.topic(Read, &topic.name),
+            |topic| gate.check_topic(Read, &topic.name),
             |topic, error| OffsetDeleteResponseTopic {
                 name: topic.name.clone(),
                 partitions: map(&topic.partitions, |it| OffsetDeleteResponsePartition {
@@ -74,7 +77,7 @@ impl Access for OffsetDeleteRequest {
                 }),
             },
         );
-        amend(|response: &mut OffsetDeleteResponse, _| {
+        filter_response(|response: &mut OffsetDeleteResponse, _| {
             if response.error_code == 0 {
                 response.topics.extend(denied);
             }
@@ -82,21 +85,24 @@ impl Access for OffsetDeleteRequest {
     }
 }
 
-impl Access for OffsetFetchRequest {
-    fn authorize(&mut self, gate: &Gate) -> Verdict<OffsetFetchResponse> {
+impl Authorize for OffsetFetchRequest {
+    fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<OffsetFetchResponse> {
         if gate.context.version < 8 {
-            fetch_one_group(self, gate)
+            authorize_single_group_fetch(self, gate)
         } else {
-            fetch_groups(self, gate)
+            authorize_multi_group_fetch(self, gate)
         }
     }
 }
 
-fn fetch_one_group(request: &mut OffsetFetchRequest, gate: &Gate) -> Verdict<OffsetFetchResponse> {
-    let group = gate.group(Describe, &request.group_id);
+fn authorize_single_group_fetch(
+    request: &mut OffsetFetchRequest,
+    gate: &RequestAuthorizer,
+) -> AuthorizeResult<OffsetFetchResponse> {
+    let group = gate.check_group(Describe, &request.group_id);
     let denied = remove_denied(
         request.topics.as_mut().unwrap_or(&mut Vec::new()),
-        |topic| group.and_then(|()| gate.topic(Describe, &topic.name)),
+        |topic| group.and_then(|()| gate.check_topic(Describe, &topic.name)),
         |topic, error| OffsetFetchResponseTopic {
             name: topic.name.clone(),
             partitions: map(&topic.partition_indexes, |index| OffsetFetchResponsePartition {
@@ -112,7 +118,7 @@ fn fetch_one_group(request: &mut OffsetFetchRequest, gate: &Gate) -> Verdict<Off
         let topics = if gate.context.version < 2 { denied } else { Vec::new() };
         return Err(OffsetFetchResponse { topics, error_code: error.code(), ..Default::default() });
     }
-    amend(|response: &mut OffsetFetchResponse, gate| {
+    filter_response(|response: &mut OffsetFetchResponse, gate| {
         response.topics.retain(|it| gate.can_describe(Topic, &it.name));
         if response.error_code == 0 || gate.context.version < 2 {
             response.topics.extend(denied);
@@ -120,10 +126,13 @@ fn fetch_one_group(request: &mut OffsetFetchRequest, gate: &Gate) -> Verdict<Off
     })
 }
 
-fn fetch_groups(request: &mut OffsetFetchRequest, gate: &Gate) -> Verdict<OffsetFetchResponse> {
+fn authorize_multi_group_fetch(
+    request: &mut OffsetFetchRequest,
+    gate: &RequestAuthorizer,
+) -> AuthorizeResult<OffsetFetchResponse> {
     let denied_groups = remove_denied(
         &mut request.groups,
-        |group| gate.group(Describe, &group.group_id),
+        |group| gate.check_group(Describe, &group.group_id),
         |group, error| OffsetFetchResponseGroup {
             group_id: group.group_id.clone(),
             topics: Vec::new(),
@@ -135,7 +144,7 @@ fn fetch_groups(request: &mut OffsetFetchRequest, gate: &Gate) -> Verdict<Offset
         let Some(topics) = &mut group.topics else { continue };
         denied_topics.entry(group.group_id.clone()).or_default().extend(remove_denied(
             topics,
-            |topic| gate.topic_or_id(Describe, &topic.name, topic.topic_id),
+            |topic| gate.check_topic_or_id(Describe, &topic.name, topic.topic_id),
             |topic, error| OffsetFetchResponseTopics {
                 name: topic.name.clone(),
                 topic_id: topic.topic_id,
@@ -148,7 +157,7 @@ fn fetch_groups(request: &mut OffsetFetchRequest, gate: &Gate) -> Verdict<Offset
             },
         ));
     }
-    amend(move |response: &mut OffsetFetchResponse, gate| {
+    filter_response(move |response: &mut OffsetFetchResponse, gate| {
         for group in &mut response.groups {
             group.topics.retain(|it| {
                 gate.can_describe(Topic, gate.topic_name(&it.name, it.topic_id).unwrap_or(&it.name))

@@ -3,20 +3,27 @@
 use kafka::messages::*;
 use security::Operation::{ClusterAction, Delete, Describe, Read, Write};
 
-use super::{Access, Gate, Verdict, append, map, message, remove_denied};
-use crate::api::produce_order::topic_rejected;
+use super::{
+    Authorize, AuthorizeResult, RequestAuthorizer, append_denied, error_message, map, remove_denied,
+};
+use crate::api::produce_order::record_topic_rejected;
 
-impl Access for ProduceRequest {
-    fn authorize(&mut self, gate: &Gate) -> Verdict<ProduceResponse> {
-        let transaction =
-            self.transactional_id.as_ref().map_or(Ok(()), |id| gate.transactional_id(Write, id));
+impl Authorize for ProduceRequest {
+    fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<ProduceResponse> {
+        let transaction = self
+            .transactional_id
+            .as_ref()
+            .map_or(Ok(()), |id| gate.check_transactional_id(Write, id));
         let responses = remove_denied(
             &mut self.topic_data,
-            |topic| transaction.and_then(|()| gate.topic_or_id(Write, &topic.name, topic.topic_id)),
+            |topic| {
+                transaction
+                    .and_then(|()| gate.check_topic_or_id(Write, &topic.name, topic.topic_id))
+            },
             |topic, error| {
                 // Remember the rejected batches, so that later batches cannot overtake them.
                 // Clients resend a batch that failed with UNKNOWN_TOPIC_ID.
-                topic_rejected(&gate.context, topic, error);
+                record_topic_rejected(&gate.context, topic, error);
                 produce::TopicProduceResponse {
                     name: topic.name.clone(),
                     topic_id: topic.topic_id,
@@ -34,25 +41,25 @@ impl Access for ProduceRequest {
         if self.topic_data.is_empty() {
             return Err(ProduceResponse { responses, ..Default::default() });
         }
-        append(responses, |response| &mut response.responses)
+        append_denied(responses, |response| &mut response.responses)
     }
 }
 
-impl Access for FetchRequest {
+impl Authorize for FetchRequest {
     /// Does nothing, because the Fetch handler authorizes each partition when it reads it. A fetch
     /// session serves partitions that the request does not name, and an ACL may be revoked during a
     /// long poll.
-    fn authorize(&mut self, _: &Gate) -> Verdict<FetchResponse> {
+    fn authorize(&mut self, _: &RequestAuthorizer) -> AuthorizeResult<FetchResponse> {
         Ok(None)
     }
 }
 
-impl Access for ListOffsetsRequest {
-    fn authorize(&mut self, gate: &Gate) -> Verdict<ListOffsetsResponse> {
+impl Authorize for ListOffsetsRequest {
+    fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<ListOffsetsResponse> {
         use list_offsets::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
         let denied = remove_denied(
             &mut self.topics,
-            |topic| gate.topic(Describe, &topic.name),
+            |topic| gate.check_topic(Describe, &topic.name),
             |topic, error| ListOffsetsTopicResponse {
                 name: topic.name.clone(),
                 partitions: map(&topic.partitions, |it| ListOffsetsPartitionResponse {
@@ -62,19 +69,22 @@ impl Access for ListOffsetsRequest {
                 }),
             },
         );
-        append(denied, |response| &mut response.topics)
+        append_denied(denied, |response| &mut response.topics)
     }
 }
 
-impl Access for OffsetForLeaderEpochRequest {
-    fn authorize(&mut self, gate: &Gate) -> Verdict<OffsetForLeaderEpochResponse> {
+impl Authorize for OffsetForLeaderEpochRequest {
+    fn authorize(
+        &mut self,
+        gate: &RequestAuthorizer,
+    ) -> AuthorizeResult<OffsetForLeaderEpochResponse> {
         use offset_for_leader_epoch::{EpochEndOffset, OffsetForLeaderTopicResult};
-        if gate.has_on_cluster(ClusterAction) {
+        if gate.has_cluster_permission(ClusterAction) {
             return Ok(None);
         }
         let denied = remove_denied(
             &mut self.topics,
-            |topic| gate.topic(Describe, &topic.topic),
+            |topic| gate.check_topic(Describe, &topic.topic),
             |topic, error| OffsetForLeaderTopicResult {
                 topic: topic.topic.clone(),
                 partitions: map(&topic.partitions, |it| EpochEndOffset {
@@ -84,16 +94,16 @@ impl Access for OffsetForLeaderEpochRequest {
                 }),
             },
         );
-        append(denied, |response| &mut response.topics)
+        append_denied(denied, |response| &mut response.topics)
     }
 }
 
-impl Access for DeleteRecordsRequest {
-    fn authorize(&mut self, gate: &Gate) -> Verdict<DeleteRecordsResponse> {
+impl Authorize for DeleteRecordsRequest {
+    fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<DeleteRecordsResponse> {
         use delete_records::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
         let denied = remove_denied(
             &mut self.topics,
-            |topic| gate.topic(Delete, &topic.name),
+            |topic| gate.check_topic(Delete, &topic.name),
             |topic, error| DeleteRecordsTopicResult {
                 name: topic.name.clone(),
                 partitions: map(&topic.partitions, |it| DeleteRecordsPartitionResult {
@@ -103,26 +113,29 @@ impl Access for DeleteRecordsRequest {
                 }),
             },
         );
-        append(denied, |response| &mut response.topics)
+        append_denied(denied, |response| &mut response.topics)
     }
 }
 
-impl Access for DescribeProducersRequest {
-    fn authorize(&mut self, gate: &Gate) -> Verdict<DescribeProducersResponse> {
+impl Authorize for DescribeProducersRequest {
+    fn authorize(
+        &mut self,
+        gate: &RequestAuthorizer,
+    ) -> AuthorizeResult<DescribeProducersResponse> {
         use describe_producers::{PartitionResponse, TopicResponse};
         let denied = remove_denied(
             &mut self.topics,
-            |topic| gate.topic(Read, &topic.name),
+            |topic| gate.check_topic(Read, &topic.name),
             |topic, error| TopicResponse {
                 name: topic.name.clone(),
                 partitions: map(&topic.partition_indexes, |index| PartitionResponse {
                     partition_index: *index,
                     error_code: error.code(),
-                    error_message: message(error),
+                    error_message: error_message(error),
                     active_producers: Vec::new(),
                 }),
             },
         );
-        append(denied, |response| &mut response.topics)
+        append_denied(denied, |response| &mut response.topics)
     }
 }

@@ -9,14 +9,17 @@ use kafka::{ErrorCode, Str};
 use security::Operation::{Alter, Create, Delete, Describe, DescribeConfigs};
 use security::ResourceType::Topic;
 
-use super::{Access, Gate, Verdict, amend, append, message, remove_denied};
+use super::{
+    Authorize, AuthorizeResult, RequestAuthorizer, append_denied, error_message, filter_response,
+    remove_denied,
+};
 
-fn check_create(gate: &Gate, name: &str) -> Result<(), ErrorCode> {
-    if gate.has_on_cluster(Create) { Ok(()) } else { gate.topic(Create, name) }
+fn check_create(gate: &RequestAuthorizer, name: &str) -> Result<(), ErrorCode> {
+    if gate.has_cluster_permission(Create) { Ok(()) } else { gate.check_topic(Create, name) }
 }
 
-impl Access for MetadataRequest {
-    fn authorize(&mut self, gate: &Gate) -> Verdict<MetadataResponse> {
+impl Authorize for MetadataRequest {
+    fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<MetadataResponse> {
         let creates = gate.context.broker.options.auto_create_topics
             && (gate.context.version < 4 || self.allow_auto_topic_creation);
         let mut none = Vec::new();
@@ -25,7 +28,11 @@ impl Access for MetadataRequest {
         // an id.
         topics.iter_mut().filter(|it| !it.topic_id.is_nil()).for_each(|it| it.name = None);
         let check = |topic: &MetadataRequestTopic| {
-            gate.topic_or_id(Describe, topic.name.as_deref().unwrap_or_default(), topic.topic_id)?;
+            gate.check_topic_or_id(
+                Describe,
+                topic.name.as_deref().unwrap_or_default(),
+                topic.topic_id,
+            )?;
             match topic.name.as_deref() {
                 Some(name) if creates && !gate.image.topics.contains_key(name) => {
                     check_create(gate, name)
@@ -45,11 +52,11 @@ impl Access for MetadataRequest {
         let all_denied = topics.is_empty() && !denied.is_empty();
         let topic_operations = self.include_topic_authorized_operations;
         let cluster_operations = self.include_cluster_authorized_operations;
-        amend(move |response: &mut MetadataResponse, gate| {
+        filter_response(move |response: &mut MetadataResponse, gate| {
             response.topics.retain_mut(|topic| {
                 let Some(name) = &topic.name else { return true };
                 if topic_operations {
-                    topic.topic_authorized_operations = gate.operations(Topic, name);
+                    topic.topic_authorized_operations = gate.authorized_operations(Topic, name);
                 }
                 !all_denied && gate.can_describe(Topic, name)
             });
@@ -61,13 +68,16 @@ impl Access for MetadataRequest {
     }
 }
 
-impl Access for DescribeTopicPartitionsRequest {
+impl Authorize for DescribeTopicPartitionsRequest {
     /// Authorizes the requested topics. For a request for all topics, the handler skips the
     /// unauthorized topics instead, so that the pagination cursor never reveals their names.
-    fn authorize(&mut self, gate: &Gate) -> Verdict<DescribeTopicPartitionsResponse> {
+    fn authorize(
+        &mut self,
+        gate: &RequestAuthorizer,
+    ) -> AuthorizeResult<DescribeTopicPartitionsResponse> {
         let mut topics = remove_denied(
             &mut self.topics,
-            |topic| gate.topic(Describe, &topic.name),
+            |topic| gate.check_topic(Describe, &topic.name),
             |topic, error| DescribeTopicPartitionsResponseTopic {
                 error_code: error.code(),
                 name: Some(topic.name.clone()),
@@ -84,32 +94,32 @@ impl Access for DescribeTopicPartitionsRequest {
         if self.topics.is_empty() && !topics.is_empty() {
             return Err(DescribeTopicPartitionsResponse { topics, ..Default::default() });
         }
-        amend(|response: &mut DescribeTopicPartitionsResponse, gate| {
+        filter_response(|response: &mut DescribeTopicPartitionsResponse, gate| {
             for topic in &mut response.topics {
                 topic.topic_authorized_operations =
-                    gate.operations(Topic, topic.name.as_deref().unwrap_or_default());
+                    gate.authorized_operations(Topic, topic.name.as_deref().unwrap_or_default());
             }
             response.topics.extend(topics);
         })
     }
 }
 
-impl Access for CreateTopicsRequest {
-    fn authorize(&mut self, gate: &Gate) -> Verdict<CreateTopicsResponse> {
+impl Authorize for CreateTopicsRequest {
+    fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<CreateTopicsResponse> {
         let denied = remove_denied(
             &mut self.topics,
             |topic| check_create(gate, &topic.name),
             |topic, error| CreatableTopicResult {
                 name: topic.name.clone(),
                 error_code: error.code(),
-                error_message: message(error),
+                error_message: error_message(error),
                 ..Default::default()
             },
         );
-        amend(|response: &mut CreateTopicsResponse, gate| {
+        filter_response(|response: &mut CreateTopicsResponse, gate| {
             for topic in response.topics.iter_mut().filter(|it| it.error_code == 0) {
                 if gate.context.version >= 5
-                    && !gate.context.can(&gate.image, DescribeConfigs.on(Topic, &topic.name))
+                    && !gate.context.is_allowed(&gate.image, DescribeConfigs.on(Topic, &topic.name))
                 {
                     topic.topic_config_error_code = ErrorCode::TopicAuthorizationFailed.code();
                     (topic.num_partitions, topic.replication_factor) = (-1, -1);
@@ -121,37 +131,37 @@ impl Access for CreateTopicsRequest {
     }
 }
 
-impl Access for CreatePartitionsRequest {
-    fn authorize(&mut self, gate: &Gate) -> Verdict<CreatePartitionsResponse> {
+impl Authorize for CreatePartitionsRequest {
+    fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<CreatePartitionsResponse> {
         let denied = remove_denied(
             &mut self.topics,
-            |topic| gate.topic(Alter, &topic.name),
+            |topic| gate.check_topic(Alter, &topic.name),
             |topic, error| create_partitions::CreatePartitionsTopicResult {
                 name: topic.name.clone(),
                 error_code: error.code(),
-                error_message: message(error),
+                error_message: error_message(error),
             },
         );
-        append(denied, |response| &mut response.results)
+        append_denied(denied, |response| &mut response.results)
     }
 }
 
-impl Access for DeleteTopicsRequest {
-    fn authorize(&mut self, gate: &Gate) -> Verdict<DeleteTopicsResponse> {
-        if gate.has_on_cluster(Delete) {
+impl Authorize for DeleteTopicsRequest {
+    fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<DeleteTopicsResponse> {
+        if gate.has_cluster_permission(Delete) {
             return Ok(None);
         }
         let by_name = |name: &Str| {
-            gate.topic(Describe, name)?;
+            gate.check_topic(Describe, name)?;
             let exists = gate.image.topics.contains_key(&**name);
-            gate.topic(Delete, name)
+            gate.check_topic(Delete, name)
                 .map_err(|error| if exists { error } else { ErrorCode::UnknownTopicOrPartition })
         };
         let denial = |name, topic_id, error: ErrorCode| DeletableTopicResult {
             name,
             topic_id,
             error_code: error.code(),
-            error_message: message(error),
+            error_message: error_message(error),
         };
         let mut denied = remove_denied(&mut self.topic_names, by_name, |name, error| {
             denial(Some(name.clone()), Default::default(), error)
@@ -160,7 +170,7 @@ impl Access for DeleteTopicsRequest {
             &mut self.topics,
             |topic| match &topic.name {
                 Some(name) => by_name(name),
-                None => gate.topic_or_id(Delete, "", topic.topic_id),
+                None => gate.check_topic_or_id(Delete, "", topic.topic_id),
             },
             |topic, error| {
                 let known = gate
@@ -175,6 +185,6 @@ impl Access for DeleteTopicsRequest {
                 )
             },
         ));
-        append(denied, |response| &mut response.responses)
+        append_denied(denied, |response| &mut response.responses)
     }
 }

@@ -13,16 +13,20 @@ use security::Operation::{
 };
 use security::ResourceType::{Topic, TransactionalId};
 
-use super::{Access, Gate, Verdict, amend, map, remove_denied, require, requires};
+use super::{
+    Authorize, AuthorizeResult, RequestAuthorizer, filter_response, map, remove_denied, require,
+    requires,
+};
 
-requires!(EndTxnRequest, |it, gate| gate.transactional_id(Write, &it.transactional_id));
+requires!(EndTxnRequest, |it, gate| gate.check_transactional_id(Write, &it.transactional_id));
 requires!(AddOffsetsToTxnRequest, |it, gate| {
-    gate.transactional_id(Write, &it.transactional_id).and_then(|()| gate.group(Read, &it.group_id))
+    gate.check_transactional_id(Write, &it.transactional_id)
+        .and_then(|()| gate.check_group(Read, &it.group_id))
 });
 
-impl Access for InitProducerIdRequest {
-    fn authorize(&mut self, gate: &Gate) -> Verdict<InitProducerIdResponse> {
-        let Gate { context, image } = gate;
+impl Authorize for InitProducerIdRequest {
+    fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<InitProducerIdResponse> {
+        let RequestAuthorizer { context, image } = gate;
         let may_write = || {
             context
                 .authorizer()
@@ -30,11 +34,11 @@ impl Access for InitProducerIdRequest {
         };
         let check = match &self.transactional_id {
             Some(id) if self.enable2_pc => gate
-                .transactional_id(Write, id)
-                .and_then(|()| gate.transactional_id(TwoPhaseCommit, id)),
-            Some(id) => gate.transactional_id(Write, id),
+                .check_transactional_id(Write, id)
+                .and_then(|()| gate.check_transactional_id(TwoPhaseCommit, id)),
+            Some(id) => gate.check_transactional_id(Write, id),
             None if may_write() => Ok(()),
-            None => gate.cluster(IdempotentWrite),
+            None => gate.check_cluster(IdempotentWrite),
         };
         require(check, |error| InitProducerIdResponse {
             error_code: error.code(),
@@ -44,17 +48,20 @@ impl Access for InitProducerIdRequest {
     }
 }
 
-impl Access for AddPartitionsToTxnRequest {
-    fn authorize(&mut self, gate: &Gate) -> Verdict<AddPartitionsToTxnResponse> {
+impl Authorize for AddPartitionsToTxnRequest {
+    fn authorize(
+        &mut self,
+        gate: &RequestAuthorizer,
+    ) -> AuthorizeResult<AddPartitionsToTxnResponse> {
         if gate.context.version >= 4 {
-            return require(gate.cluster(ClusterAction), |error| AddPartitionsToTxnResponse {
-                error_code: error.code(),
-                ..Default::default()
+            return require(gate.check_cluster(ClusterAction), |error| {
+                AddPartitionsToTxnResponse { error_code: error.code(), ..Default::default() }
             });
         }
-        let transaction = gate.transactional_id(Write, &self.v3_and_below_transactional_id);
+        let transaction = gate.check_transactional_id(Write, &self.v3_and_below_transactional_id);
         let topics = &self.v3_and_below_topics;
-        let checks = map(topics, |topic| transaction.and_then(|()| gate.topic(Write, &topic.name)));
+        let checks =
+            map(topics, |topic| transaction.and_then(|()| gate.check_topic(Write, &topic.name)));
         if transaction.is_ok() && checks.iter().all(Result::is_ok) {
             return Ok(None);
         }
@@ -81,12 +88,12 @@ impl Access for AddPartitionsToTxnRequest {
     }
 }
 
-impl Access for WriteTxnMarkersRequest {
-    fn authorize(&mut self, gate: &Gate) -> Verdict<WriteTxnMarkersResponse> {
-        if gate.has_on_cluster(Alter) {
+impl Authorize for WriteTxnMarkersRequest {
+    fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<WriteTxnMarkersResponse> {
+        if gate.has_cluster_permission(Alter) {
             return Ok(None);
         }
-        require(gate.cluster(ClusterAction), |error| {
+        require(gate.check_cluster(ClusterAction), |error| {
             let denial = |index: &i32| WritableTxnMarkerPartitionResult {
                 partition_index: *index,
                 error_code: error.code(),
@@ -103,18 +110,21 @@ impl Access for WriteTxnMarkersRequest {
     }
 }
 
-impl Access for DescribeTransactionsRequest {
-    fn authorize(&mut self, gate: &Gate) -> Verdict<DescribeTransactionsResponse> {
+impl Authorize for DescribeTransactionsRequest {
+    fn authorize(
+        &mut self,
+        gate: &RequestAuthorizer,
+    ) -> AuthorizeResult<DescribeTransactionsResponse> {
         let denied = remove_denied(
             &mut self.transactional_ids,
-            |id| gate.transactional_id(Describe, id),
+            |id| gate.check_transactional_id(Describe, id),
             |id, error| describe_transactions::TransactionState {
                 transactional_id: id.clone(),
                 error_code: error.code(),
                 ..Default::default()
             },
         );
-        amend(|response: &mut DescribeTransactionsResponse, gate| {
+        filter_response(|response: &mut DescribeTransactionsResponse, gate| {
             for state in &mut response.transaction_states {
                 state.topics.retain(|it| gate.can_describe(Topic, &it.topic));
             }
@@ -123,9 +133,9 @@ impl Access for DescribeTransactionsRequest {
     }
 }
 
-impl Access for ListTransactionsRequest {
-    fn authorize(&mut self, _: &Gate) -> Verdict<ListTransactionsResponse> {
-        amend(|response: &mut ListTransactionsResponse, gate| {
+impl Authorize for ListTransactionsRequest {
+    fn authorize(&mut self, _: &RequestAuthorizer) -> AuthorizeResult<ListTransactionsResponse> {
+        filter_response(|response: &mut ListTransactionsResponse, gate| {
             response
                 .transaction_states
                 .retain(|it| gate.can_describe(TransactionalId, &it.transactional_id));

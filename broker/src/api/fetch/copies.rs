@@ -7,15 +7,15 @@ use kafka::{Chunks, ErrorCode};
 use super::error_response;
 use crate::blocking;
 use crate::broker::Broker;
-use crate::replica::{compaction_fields, read_copy};
+use crate::replica::{compaction_fields, read_intact_batches};
 
 /// Serves a single-partition Fetch request from a broker that is repairing its corrupt log.
-pub(super) async fn read(broker: &Broker, request: &FetchRequest) -> FetchResponse {
+pub(super) async fn serve_repair_fetch(broker: &Broker, request: &FetchRequest) -> FetchResponse {
     let [topic] = &request.topics[..] else { return error_response(ErrorCode::InvalidRequest) };
     let [wanted] = &topic.partitions[..] else { return error_response(ErrorCode::InvalidRequest) };
     let (replicas, key) = (broker.replicas.clone(), (topic.topic_id, wanted.partition));
     let (offset, bytes_max) = (wanted.fetch_offset, wanted.partition_max_bytes.max(1) as usize);
-    let read = blocking::run(move || read_copy(&replicas, key, offset, bytes_max)).await;
+    let read = blocking::run(move || read_intact_batches(&replicas, key, offset, bytes_max)).await;
 
     let mut data = PartitionData { partition_index: wanted.partition, ..Default::default() };
     match read {

@@ -7,16 +7,20 @@ use security::Operation;
 
 use super::empty_response;
 use crate::api::Context;
-use crate::api::access::Gate;
+use crate::api::access::RequestAuthorizer;
 use crate::api::produce_order::TOPIC_NAME_BYTES_MAX;
 
 /// Removes topics with overlong names from the request, and returns their error responses.
-pub(super) fn reject(context: &Context, request: &mut FetchRequest) -> Vec<FetchableTopicResponse> {
+pub(super) fn reject_overlong_topics(
+    context: &Context,
+    request: &mut FetchRequest,
+) -> Vec<FetchableTopicResponse> {
     request.forgotten_topics_data.retain(|it| it.topic.len() <= TOPIC_NAME_BYTES_MAX);
     let mut responses = Vec::new();
     for topic in request.topics.extract_if(.., |it| it.topic.len() > TOPIC_NAME_BYTES_MAX) {
-        let denial = Gate::new(context)
-            .and_then(|gate| gate.topic_or_id(Operation::Read, &topic.topic, topic.topic_id).err());
+        let denial = RequestAuthorizer::new(context).and_then(|gate| {
+            gate.check_topic_or_id(Operation::Read, &topic.topic, topic.topic_id).err()
+        });
         let error_code = denial.unwrap_or(ErrorCode::UnknownTopicOrPartition).code();
         let partitions = topic
             .partitions

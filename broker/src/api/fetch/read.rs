@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use kafka::messages::fetch::AbortedTransaction;
 use kafka::{Chunks, FileRegion, Piece};
-use partition_log::{AbortLookup, Read, ReadError};
+use partition_log::{AbortLookup, PlannedRead, ReadError};
 
 /// After reading this many bytes, the fetch yields its network thread to other connections.
 const YIELD_BYTES: usize = 256 << 10;
@@ -16,8 +16,8 @@ pub(super) struct Batches {
 
 /// Returns the records as a segment file region for a zero-copy send, or `None` if they must be
 /// read into memory.
-pub(super) fn zero_copy(read: &Read, aborts: &AbortLookup) -> Option<Batches> {
-    let Read::Cold(cold) = read else { return None };
+pub(super) fn zero_copy(read: &PlannedRead, aborts: &AbortLookup) -> Option<Batches> {
+    let PlannedRead::Cold(cold) = read else { return None };
     let (file, bytes) = aborts.is_empty().then(|| cold.cached_region())??;
     let region = FileRegion { file, bytes, is_truncated: cold.truncation_flag() };
     let records = Chunks(vec![Piece::File(Box::new(region))]);
@@ -27,12 +27,12 @@ pub(super) fn zero_copy(read: &Read, aborts: &AbortLookup) -> Option<Batches> {
 /// Serves page cache hits on the network thread, and other reads on a blocking thread. `None` if
 /// the read panicked.
 pub(super) async fn execute(
-    read: Read,
+    read: PlannedRead,
     aborts: AbortLookup,
     from: i64,
 ) -> Option<Result<Batches, ReadError>> {
     let cached = match &read {
-        Read::Cold(cold) if crate::blocking::has_threads() => cold.execute_if_cached(),
+        PlannedRead::Cold(cold) if crate::blocking::is_multi_threaded() => cold.execute_if_cached(),
         _ => None,
     };
     let read = match cached {
@@ -40,11 +40,11 @@ pub(super) async fn execute(
             if bytes.len() >= YIELD_BYTES {
                 tokio::task::yield_now().await;
             }
-            Read::Tail(if bytes.is_empty() { Vec::new() } else { vec![bytes] })
+            PlannedRead::Tail(if bytes.is_empty() { Vec::new() } else { vec![bytes] })
         }
         None => read,
     };
-    let may_block = matches!(read, Read::Cold(_)) || aborts.reads_disk();
+    let may_block = matches!(read, PlannedRead::Cold(_)) || aborts.reads_disk();
     let execute = move || -> Result<Batches, ReadError> {
         let chunks = read.execute()?;
         let mut aborted = Vec::new();

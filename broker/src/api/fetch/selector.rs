@@ -14,9 +14,9 @@ use crate::replica::Partition;
 /// The first version with `RackId` and `PreferredReadReplica`.
 const RACK_VERSION: i16 = 11;
 
-/// Whether consumers may fetch from followers. This requires a valid lease (recent contact with the
-/// controller), because a follower without one may have been removed from the ISR. A leader without
-/// a lease also stops redirecting consumers, since its followers would redirect them back.
+/// Whether consumers may fetch from followers. This requires a valid lease, because a follower
+/// without one may have been removed from the ISR. A leader without a lease also stops redirecting
+/// consumers, since its followers would redirect them back.
 pub(super) fn is_enabled(broker: &Broker, version: i16) -> bool {
     broker.options.follower_fetching
         && version >= RACK_VERSION
@@ -54,6 +54,6 @@ impl Selector {
     }
 
     pub(super) fn select(&self, partition: &Partition, offset: i64) -> Option<BrokerId> {
-        partition.read_replica(self.consumer, offset, &self.candidates)
+        partition.preferred_read_replica(self.consumer, offset, &self.candidates)
     }
 }

@@ -8,7 +8,9 @@ use config::{DynamicSettings, setting};
 use metadata::BrokerId;
 use tokio::sync::mpsc;
 
-use super::{Change, Fetcher, FetcherOptions, Halts, Partition, ReplicaKey, Throttles};
+use super::{
+    AssignmentChange, Fetcher, FetcherOptions, HaltedFollowers, Partition, ReplicaKey, Throttles,
+};
 use crate::limits::FETCHER_QUEUE;
 
 /// Assigns a follower replica to the leader that it must fetch from.
@@ -23,11 +25,11 @@ type FetcherId = (BrokerId, u32);
 
 /// All fetchers of this broker.
 pub struct Fetchers {
-    pub(in crate::replica) halts: Arc<Halts>,
+    pub(in crate::replica) halts: Arc<HaltedFollowers>,
     pub(in crate::replica) throttles: Arc<Throttles>,
     pub(super) options: FetcherOptions,
     per_leader: AtomicU32,
-    running: Mutex<BTreeMap<FetcherId, mpsc::Sender<Vec<Change>>>>,
+    running: Mutex<BTreeMap<FetcherId, mpsc::Sender<Vec<AssignmentChange>>>>,
     assigned: Mutex<HashMap<ReplicaKey, FetcherId>>,
 }
 
@@ -56,21 +58,21 @@ impl Fetchers {
     /// fetcher, because a broker failure may change 100,000 partitions.
     pub async fn assign(&self, assignments: Vec<Assignment>) {
         let per_leader = self.per_leader.load(Ordering::Relaxed);
-        let mut changes: BTreeMap<FetcherId, Vec<Change>> = BTreeMap::new();
+        let mut changes: BTreeMap<FetcherId, Vec<AssignmentChange>> = BTreeMap::new();
         {
             let mut assigned = locks::strict::lock(&self.assigned);
             for Assignment { partition, leader } in assignments {
                 let key = (partition.topic_id, partition.id.partition);
-                let fetcher = leader.map(|(leader, _)| (leader, number(key, per_leader)));
+                let fetcher = leader.map(|(leader, _)| (leader, fetcher_index(key, per_leader)));
                 let before = match fetcher {
                     Some(fetcher) => assigned.insert(key, fetcher),
                     None => assigned.remove(&key),
                 };
                 if let Some(left) = before.filter(|_| before != fetcher) {
-                    changes.entry(left).or_default().push(Change::Leave { key });
+                    changes.entry(left).or_default().push(AssignmentChange::Leave { key });
                 }
                 if let Some((fetcher, (_, leader_epoch))) = fetcher.zip(leader) {
-                    let follow = Change::Follow { partition, leader_epoch };
+                    let follow = AssignmentChange::Follow { partition, leader_epoch };
                     changes.entry(fetcher).or_default().push(follow);
                 }
             }
@@ -80,7 +82,7 @@ impl Fetchers {
         }
     }
 
-    async fn send(&self, fetcher: FetcherId, changes: Vec<Change>) {
+    async fn send(&self, fetcher: FetcherId, changes: Vec<AssignmentChange>) {
         let sender = {
             let mut running = locks::strict::lock(&self.running);
             running
@@ -99,7 +101,7 @@ impl Fetchers {
 
 /// Selects the fetcher of a partition by hash. A leader often has every nth partition of a topic,
 /// so a plain remainder would give them all to one fetcher.
-fn number((topic_id, partition): ReplicaKey, fetchers: u32) -> u32 {
+fn fetcher_index((topic_id, partition): ReplicaKey, fetchers: u32) -> u32 {
     const GOLDEN_RATIO: u32 = 0x9e37_79b9;
     let hash = (topic_id.as_u128() as u32)
         .wrapping_add(partition.unsigned_abs())
@@ -117,7 +119,7 @@ mod tests {
     fn every_third_partition_is_spread_over_three_fetchers() {
         let mut counts = [0; 3];
         for partition in (0..180).step_by(3) {
-            counts[number((Uuid::from_u128(7), partition), 3) as usize] += 1;
+            counts[fetcher_index((Uuid::from_u128(7), partition), 3) as usize] += 1;
         }
         assert!(counts.iter().all(|count| (15..=25).contains(count)), "{counts:?}");
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Fetcher, FetcherOptions, Following, ReplicaKey, Throttles};
+use super::{Fetcher, FetcherOptions, FollowedPartition, ReplicaKey, Throttles};
 
 /// Throttled partitions are fetched in round-robin order. This is the delay before the next
 /// partition is admitted if the current one has nothing to fetch.
@@ -15,7 +15,7 @@ const TURN_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) fn is_throttled(
     throttles: &Throttles,
     options: &FetcherOptions,
-    following: &Following,
+    following: &FollowedPartition,
 ) -> bool {
     throttles.follower.is_set()
         && throttles.follower.applies(&options.images.load(), &following.partition.id, options.me)

@@ -1,26 +1,27 @@
 //! Appends on the leader: batches from producers and coordinators, and transaction markers.
 //!
-//! The `wait` parameter of the append methods is a [`Completion`] and a slot in it. That slot
+//! The `wait` parameter of the append methods is a [`ProduceCompletion`] and a slot in it. That slot
 //! receives the result once the batch may be acknowledged.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use partition_log::{
-    AppendError, Appended, Log, LogConfig, TransactionalWrite, Validated, VerificationGuard,
+    AppendError, AppendInfo, Log, LogConfig, TransactionalWrite, ValidatedRecords,
+    VerificationGuard,
 };
 use records::Marker;
 
-use super::state::{append_failed, gone, perform};
+use super::state::{handle_append_error, offline_error, perform_effect};
 use super::{LeaderAppended, Partition};
 use crate::replica::ReplicaError;
-use crate::replica::waiting::Completion;
+use crate::replica::waiting::ProduceCompletion;
 
-type Wait<'a> = Option<(&'a Arc<Completion>, usize)>;
+type CompletionSlot<'a> = Option<(&'a Arc<ProduceCompletion>, usize)>;
 
 /// When a batch may be acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Acknowledge {
+pub enum AckCondition {
     /// Acknowledge once the leader has appended the batch, and synced it if `flush.messages`
     /// requires that.
     WhenFlushed,
@@ -33,28 +34,28 @@ impl Partition {
     /// Returns the log configuration to validate a batch against, or an error if this replica does
     /// not accept appends.
     pub fn config_for_append(&self, acks_all: bool) -> Result<LogConfig, ReplicaError> {
-        let state = self.lock_quietly();
-        state.replica.may_append(acks_all)?;
-        Ok(state.log.as_ref().ok_or_else(gone)?.config().clone())
+        let state = self.lock_keeping_idle();
+        state.replica.check_leader_append(acks_all)?;
+        Ok(state.log.as_ref().ok_or_else(offline_error)?.config().clone())
     }
 
     /// Appends a producer's validated batches as the leader.
     pub fn append(
         self: &Arc<Self>,
-        record_set: Validated,
+        record_set: ValidatedRecords,
         acks_all: bool,
-        wait: (&Arc<Completion>, usize, Acknowledge),
+        wait: (&Arc<ProduceCompletion>, usize, AckCondition),
         now_ms: i64,
     ) -> Result<LeaderAppended, ReplicaError> {
         let bytes = record_set.received_bytes();
         let write = |log: &mut Log, epoch| log.append_validated(record_set, epoch, now_ms);
-        let appended = self.disks.wait(|| {
+        let appended = self.disks.run_blocking(|| {
             let mut state = self.lock();
             let appended = state.append(&self.disks, acks_all, Some(wait), write);
             self.request_flush(&mut state);
             appended
         })?;
-        self.count(&appended.appended, bytes);
+        self.record_traffic(&appended.appended, bytes);
         Ok(appended)
     }
 
@@ -63,7 +64,7 @@ impl Partition {
         self: &Arc<Self>,
         leader_epoch: i32,
         record_set: Bytes,
-        wait: Wait<'_>,
+        wait: CompletionSlot<'_>,
         now_ms: i64,
     ) -> Result<LeaderAppended, ReplicaError> {
         self.append_transactional_in_epoch(leader_epoch, record_set, None, wait, now_ms)
@@ -76,11 +77,11 @@ impl Partition {
         leader_epoch: i32,
         record_set: Bytes,
         guard: Option<VerificationGuard>,
-        wait: Wait<'_>,
+        wait: CompletionSlot<'_>,
         now_ms: i64,
     ) -> Result<LeaderAppended, ReplicaError> {
-        let record_set = Validated::new(record_set, &self.config_for_append(true)?, now_ms)?;
-        let record_set = record_set.with_guard(guard).without_sequences();
+        let record_set = ValidatedRecords::new(record_set, &self.config_for_append(true)?, now_ms)?;
+        let record_set = record_set.with_guard(guard).without_sequence_check();
         self.append_internal(Some(leader_epoch), wait, |log, epoch| {
             log.append_validated(record_set, epoch, now_ms)
         })
@@ -92,7 +93,7 @@ impl Partition {
         self: &Arc<Self>,
         leader_epoch: Option<i32>,
         marker: &Marker,
-        wait: Wait<'_>,
+        wait: CompletionSlot<'_>,
         now_ms: i64,
     ) -> Result<LeaderAppended, ReplicaError> {
         self.append_internal(leader_epoch, wait, |log, epoch| {
@@ -101,22 +102,22 @@ impl Partition {
     }
 
     /// Checks whether the producer's later records have made a transaction marker obsolete
-    /// ([`Log::supersedes`]). If so, returns a [`Completion`] that finishes once the log is
+    /// ([`Log::is_stale_marker`]). If so, returns a [`ProduceCompletion`] that finishes once the log is
     /// replicated up to its current end offset.
-    pub fn await_superseding(
+    pub fn completion_if_superseded(
         self: &Arc<Self>,
         marker: &Marker,
-    ) -> Result<Option<Arc<Completion>>, ReplicaError> {
+    ) -> Result<Option<Arc<ProduceCompletion>>, ReplicaError> {
         let mut state = self.lock();
-        state.replica.may_append(true)?;
-        let log = state.log.as_ref().ok_or_else(gone)?;
-        if !log.supersedes(marker) {
+        state.replica.check_leader_append(true)?;
+        let log = state.log.as_ref().ok_or_else(offline_error)?;
+        if !log.is_stale_marker(marker) {
             return Ok(None);
         }
-        let (end_offset, completion) = (log.log_end_offset(), Completion::new(1));
-        completion.expect();
-        state.replica.wait(end_offset, (completion.clone(), 0), perform);
-        completion.settle(None, Ok(()));
+        let (end_offset, completion) = (log.log_end_offset(), ProduceCompletion::new(1));
+        completion.expect_partition();
+        state.replica.wait_for_replication(end_offset, (completion.clone(), 0), perform_effect);
+        completion.complete_slot(None, Ok(()));
         Ok(Some(completion))
     }
 
@@ -128,29 +129,29 @@ impl Partition {
     ) -> Result<Option<VerificationGuard>, ReplicaError> {
         self.with_leader_log(-1, |log, _| {
             log.start_verification(write, now_ms)
-                .map_err(|error| append_failed(&self.disks, log, error))
+                .map_err(|error| handle_append_error(&self.disks, log, error))
         })?
     }
 
     fn append_internal(
         self: &Arc<Self>,
         leader_epoch: Option<i32>,
-        wait: Wait<'_>,
-        write: impl FnOnce(&mut Log, i32) -> Result<Appended, AppendError>,
+        wait: CompletionSlot<'_>,
+        write: impl FnOnce(&mut Log, i32) -> Result<AppendInfo, AppendError>,
     ) -> Result<LeaderAppended, ReplicaError> {
         let mut state = self.lock();
         if leader_epoch.is_some_and(|epoch| epoch != state.replica.leader_epoch()) {
             return Err(ReplicaError::NotLeader);
         }
-        let wait = wait.map(|(completion, slot)| (completion, slot, Acknowledge::WhenReplicated));
-        let appended = self.disks.wait(|| state.append(&self.disks, true, wait, write))?;
+        let wait = wait.map(|(completion, slot)| (completion, slot, AckCondition::WhenReplicated));
+        let appended = self.disks.run_blocking(|| state.append(&self.disks, true, wait, write))?;
         self.request_flush(&mut state);
         drop(state);
-        self.count(&appended.appended, appended.appended.bytes);
+        self.record_traffic(&appended.appended, appended.appended.bytes);
         Ok(appended)
     }
 
-    fn count(&self, appended: &Appended, bytes: usize) {
+    fn record_traffic(&self, appended: &AppendInfo, bytes: usize) {
         if !appended.duplicate {
             let records = appended.last_offset - appended.base_offset + 1;
             self.traffic.messages_in.add(records.unsigned_abs());

@@ -8,15 +8,15 @@
 //!   replicated again if it ends before a removed tombstone or marker.
 
 use mutants::{Mutant, RecoveryPath};
-use partition_log::{CleanError, Cleaned, Cleaning, Reason};
+use partition_log::{CleanError, CleanedSegment, CleanerRun, RemovalReason};
 
 use super::Partition;
-use super::state::{change_failed, gone};
+use super::state::{handle_log_error, offline_error};
 use crate::replica::ReplicaError;
 
 impl Partition {
     /// Durably swaps in a segment that compaction or a repair has written. Blocks.
-    pub fn replace_segments(&self, cleaned: Cleaned) -> Result<(), CleanError> {
+    pub fn replace_segments(&self, cleaned: CleanedSegment) -> Result<(), CleanError> {
         let replaced = self.with_log(|log, _| {
             let replaced = log.replace_segments(cleaned);
             // If the swap failed halfway, the files no longer match the segments in memory. Report
@@ -33,35 +33,35 @@ impl Partition {
         Ok(partition_log::sync_directory(&replaced.ok_or(CleanError::Superseded)??)?)
     }
 
-    pub fn finish_cleaning(&self, cleaning: &Cleaning<'_>) -> Result<(), CleanError> {
+    pub fn finish_cleaning(&self, cleaning: &CleanerRun<'_>) -> Result<(), CleanError> {
         let finished = self.with_log(|log, _| log.finish_cleaning(cleaning));
         finished.ok_or(CleanError::Superseded)?.map(drop)
     }
 
     /// The offset up to which all other replicas are known to have compacted their logs. Tombstones
     /// and transaction markers may be removed only below it.
-    pub fn removal_bound(&self) -> i64 {
-        self.lock_quietly().replica.removal_bound()
+    pub fn tombstone_removal_bound(&self) -> i64 {
+        self.lock_keeping_idle().replica.tombstone_removal_bound()
     }
 
     /// Stores how far the other replicas have compacted, as reported by the leader. Compaction
     /// removes tombstones and transaction markers only below that offset.
-    pub fn set_removal_bound(&self, offset: i64) {
-        self.lock_quietly().replica.set_removal_bound(offset);
+    pub fn set_tombstone_removal_bound(&self, offset: i64) {
+        self.lock_keeping_idle().replica.set_tombstone_removal_bound(offset);
     }
 
     /// Checks whether this follower has missed tombstones or transaction markers that the leader
     /// has already removed (those below `leader_purged`). If so, empties the log and returns false,
     /// and the caller must fetch again.
-    pub fn follow_purge(
+    pub fn check_missed_tombstones(
         &self,
         leader_epoch: i32,
         leader_purged: i64,
         leader_log_start_offset: i64,
     ) -> Result<bool, ReplicaError> {
         let mut state = self.lock();
-        let own = state.following(leader_epoch)?;
-        let log = state.log.as_ref().ok_or_else(gone)?;
+        let own = state.checked_follower_log(leader_epoch)?;
+        let log = state.log.as_ref().ok_or_else(offline_error)?;
         let is_blank = log.size_bytes() == 0 && log.producers().next().is_none();
         let purged = log.compaction_offsets().purged;
         if is_blank {
@@ -69,10 +69,10 @@ impl Partition {
         }
         let has_missed = own.end_offset.max(state.copied_past_purge) < leader_purged;
         if has_missed && !mutants::active(Mutant::ResumeAfterPurge) {
-            let halt = state.guard.out_of_range(&own, leader_purged);
+            let halt = state.guard.check_out_of_range(&own, leader_purged);
             state.halt_if(leader_epoch, halt)?;
             mutants::reach(RecoveryPath::MissedPurge);
-            self.restart(&mut state, leader_log_start_offset, Reason::MissedPurge)?;
+            self.reset_log(&mut state, leader_log_start_offset, RemovalReason::MissedPurge)?;
             return Ok(false);
         }
         state.copied_past_purge = state.copied_past_purge.min(leader_purged);
@@ -80,9 +80,9 @@ impl Partition {
             // Store the leader's purged offset (below which it has removed tombstones and markers)
             // in this log, because the records fetched from the leader will also lack them.
             let purged = purged.min(own.end_offset).max(leader_purged);
-            let log = state.log.as_mut().ok_or_else(gone)?;
-            let stored = self.disks.wait(|| log.set_purged_offset(purged));
-            stored.map_err(|error| change_failed(&self.disks, error.into()))?;
+            let log = state.log.as_mut().ok_or_else(offline_error)?;
+            let stored = self.disks.run_blocking(|| log.set_purged_offset(purged));
+            stored.map_err(|error| handle_log_error(&self.disks, error.into()))?;
         }
         Ok(true)
     }

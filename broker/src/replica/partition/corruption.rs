@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use partition_log::{CorruptRange, Log, ReadError, SegmentCheck, StorageError};
-use replica_state::{Damage, Role};
+use partition_log::{CorruptRange, Log, ReadError, SegmentScrub, StorageError};
+use replica_state::{Role, UnreadableOutcome};
 
 use super::Partition;
 use super::state::State;
@@ -29,7 +29,8 @@ impl Corruption {
     /// Creates the corruption state of a newly opened log. Schedules a scan of the segments in
     /// which log recovery may have skipped corrupt batches.
     pub(super) fn of(log: &Log) -> Self {
-        let suspects = log.first_corrupt_offset().into_iter().flat_map(|it| log.segments_from(it));
+        let suspects =
+            log.first_corrupt_offset().into_iter().flat_map(|it| log.segment_base_offsets_from(it));
         Self { suspects: suspects.collect(), ..Self::default() }
     }
 
@@ -39,18 +40,18 @@ impl Corruption {
 
     /// The known corrupt ranges that still exist in the log.
     pub(super) fn ranges<'a>(&'a self, log: &'a Log) -> impl Iterator<Item = &'a CorruptRange> {
-        self.found.values().flatten().filter(|range| log.has_range(range))
+        self.found.values().flatten().filter(|range| log.still_has_range(range))
     }
 }
 
 impl Partition {
     /// Handles a log read that failed at `offset`. Returns the error for the reader, which depends
     /// on whether another replica may have the record.
-    pub fn unreadable(&self, offset: i64, error: &ReadError) -> ReplicaError {
-        self.read_failed(&mut self.lock(), offset, error)
+    pub fn handle_read_error(&self, offset: i64, error: &ReadError) -> ReplicaError {
+        self.handle_read_error_locked(&mut self.lock(), offset, error)
     }
 
-    pub(super) fn read_failed(
+    pub(super) fn handle_read_error_locked(
         &self,
         state: &mut State,
         offset: i64,
@@ -62,13 +63,13 @@ impl Partition {
                 ReplicaError::Storage(error.to_string())
             }
             ReadError::Storage(error) => {
-                self.resign_unreadable(state, offset, format!("{error} (offset {offset})"))
+                self.resign_as_unreadable(state, offset, format!("{error} (offset {offset})"))
             }
             ReadError::Corrupt { .. } if mutants::active(mutants::Mutant::TruncateCorrupt) => {
-                self.resign_unreadable(state, offset, error.to_string())
+                self.resign_as_unreadable(state, offset, error.to_string())
             }
             ReadError::Corrupt { offset: corrupt_offset, .. } => {
-                self.suspect_locked(state, *corrupt_offset);
+                self.schedule_scan_locked(state, *corrupt_offset);
                 // Clients do not retry CORRUPT_MESSAGE, so return it only if no repair is possible.
                 match state.replica.leader(-1) {
                     Err(rejection) => rejection.into(),
@@ -81,20 +82,20 @@ impl Partition {
         }
     }
 
-    fn resign_unreadable(&self, state: &mut State, offset: i64, reason: String) -> ReplicaError {
+    fn resign_as_unreadable(&self, state: &mut State, offset: i64, reason: String) -> ReplicaError {
         let id = &self.id;
         match state.replica.mark_unreadable(offset) {
             Err(rejection) => {
                 tracing::warn!("{id}: {reason}; sending the consumer to the leader");
                 rejection.into()
             }
-            Ok(Damage { is_news, has_successor: true }) => {
+            Ok(UnreadableOutcome { is_news, has_successor: true }) => {
                 if is_news {
                     tracing::error!("{id}: {reason}; moving leadership to another replica");
                 }
                 ReplicaError::Storage(reason)
             }
-            Ok(Damage { is_news, has_successor: false }) => {
+            Ok(UnreadableOutcome { is_news, has_successor: false }) => {
                 if is_news {
                     tracing::error!("{id}: {reason}; no other replica is in sync");
                 }
@@ -104,13 +105,13 @@ impl Partition {
     }
 
     /// Schedules a corruption scan of the segment that contains `offset`.
-    pub fn suspect(&self, offset: i64) {
-        self.suspect_locked(&mut self.lock_quietly(), offset);
+    pub fn schedule_scan(&self, offset: i64) {
+        self.schedule_scan_locked(&mut self.lock_keeping_idle(), offset);
     }
 
-    fn suspect_locked(&self, state: &mut State, offset: i64) {
+    fn schedule_scan_locked(&self, state: &mut State, offset: i64) {
         let State { log: Some(log), corruption, .. } = state else { return };
-        let segment = log.segment_of(offset);
+        let segment = log.segment_base_offset_of(offset);
         let is_known = corruption.ranges(log).any(|range| range.segment == segment);
         if !is_known && corruption.suspects.insert(segment) {
             self.disks.corruption_found().notify_one();
@@ -118,46 +119,48 @@ impl Partition {
     }
 
     pub fn needs_repair(&self) -> bool {
-        let state = self.lock_quietly();
+        let state = self.lock_keeping_idle();
         state.log.is_some() && state.corruption.needs_repair()
     }
 
     pub fn has_failed_repair(&self) -> bool {
-        self.lock_quietly().corruption.has_failed
+        self.lock_keeping_idle().corruption.has_failed
     }
 
     /// Returns the base offsets of the segments to scan for corruption, including corrupt segments
     /// that have changed since their last scan. A segment stays listed until it is passed to
-    /// [`Self::checked`] or [`Self::clear_suspicion`].
-    pub fn suspects(&self) -> Vec<i64> {
-        let State { log: Some(log), corruption, .. } = &mut *self.lock_quietly() else {
+    /// [`Self::record_scan`] or [`Self::unschedule_scan`].
+    pub fn segments_to_scan(&self) -> Vec<i64> {
+        let State { log: Some(log), corruption, .. } = &mut *self.lock_keeping_idle() else {
             return Vec::new();
         };
-        let changed = corruption.found.extract_if(.., |_, ranges| !log.has_range(&ranges[0]));
+        let changed = corruption.found.extract_if(.., |_, ranges| !log.still_has_range(&ranges[0]));
         corruption.suspects.extend(changed.map(|(segment, _)| segment));
         corruption.suspects.iter().copied().collect()
     }
 
-    pub fn clear_suspicion(&self, segment: i64) {
-        self.lock_quietly().corruption.suspects.remove(&segment);
+    pub fn unschedule_scan(&self, segment: i64) {
+        self.lock_keeping_idle().corruption.suspects.remove(&segment);
     }
 
     /// Plans a corruption scan of the segment at `offset`, up to the offset that `limit` selects.
-    pub fn plan_check(
+    pub fn plan_scan(
         &self,
         offset: i64,
         limit: fn(&Log) -> i64,
-    ) -> Result<Option<SegmentCheck>, StorageError> {
-        Ok(self.read_log(|log, _| log.plan_check(offset, limit(log))).transpose()?.flatten())
+    ) -> Result<Option<SegmentScrub>, StorageError> {
+        Ok(self.read_log(|log, _| log.plan_scrub(offset, limit(log))).transpose()?.flatten())
     }
 
     /// Records the result of a corruption scan. Returns the number of newly found corrupt ranges.
-    pub fn checked(&self, check: SegmentCheck) -> usize {
-        let State { log: Some(log), corruption, .. } = &mut *self.lock_quietly() else { return 0 };
+    pub fn record_scan(&self, check: SegmentScrub) -> usize {
+        let State { log: Some(log), corruption, .. } = &mut *self.lock_keeping_idle() else {
+            return 0;
+        };
         let (segment, ranges) = (check.offsets.start, check.into_ranges());
         let Some(first) = ranges.first() else { return 0 };
         self.disks.corruption_found().notify_one();
-        if !log.has_range(first) {
+        if !log.still_has_range(first) {
             // Scan the segment again: it changed during the scan, so the result may be wrong.
             corruption.suspects.insert(segment);
             return 0;
@@ -171,14 +174,14 @@ impl Partition {
     }
 
     pub fn corrupt_ranges(&self) -> Vec<CorruptRange> {
-        let state = self.lock_quietly();
+        let state = self.lock_keeping_idle();
         state.log.iter().flat_map(|log| state.corruption.ranges(log)).cloned().collect()
     }
 
     /// Removes a repaired range from the known corruption, and schedules another scan of its
     /// segment to verify the repair.
-    pub fn repaired(&self, range: &CorruptRange) {
-        let corruption = &mut self.lock_quietly().corruption;
+    pub fn on_repaired(&self, range: &CorruptRange) {
+        let corruption = &mut self.lock_keeping_idle().corruption;
         corruption.found.retain(|_, ranges| {
             ranges.retain(|it| (it.segment, &it.offsets) != (range.segment, &range.offsets));
             !ranges.is_empty()
@@ -204,7 +207,7 @@ impl Partition {
         corruption.is_unrepairable = !may_help;
         let resigns = may_help && !std::mem::replace(&mut corruption.has_resigned, true);
         if resigns {
-            replica.set_hands_over(true);
+            replica.set_should_resign(true);
         }
         resigns
     }
@@ -216,7 +219,7 @@ impl Partition {
             return;
         }
         *corruption = Corruption::default();
-        replica.set_hands_over(false);
+        replica.set_should_resign(false);
         if let Err(error) = log.recover_repaired() {
             self.disks.fail_at(log.directory(), &error);
         }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use partition_log::{FlushPlan, Log, StorageError};
 
 use super::Partition;
-use super::state::{State, perform};
+use super::state::{State, perform_effect};
 use crate::blocking;
 
 impl State {
@@ -23,7 +23,7 @@ impl State {
     pub(super) fn update_flush_limit(&mut self) {
         if let Some(log) = &self.log {
             let limit = log.needs_flush().then(|| log.recovery_point());
-            self.replica.set_flush_limit(limit, log.log_end_offset(), perform);
+            self.replica.set_flush_limit(limit, log.log_end_offset(), perform_effect);
         }
     }
 }
@@ -35,19 +35,19 @@ impl Partition {
         let is_due =
             state.log.as_ref().is_some_and(|it| it.needs_flush() || it.has_unflushed_segments());
         if is_due && !std::mem::replace(&mut state.is_flush_requested, true) {
-            self.disks.flusher().request(self.clone());
+            self.disks.flusher().schedule_flush(self.clone());
         }
     }
 
     /// Runs a queued fsync of the log, and queues another if records appended meanwhile require it.
     /// Blocks. After an error, the next append or the periodic maintenance task retries.
-    pub(crate) async fn flush_requested(self: &Arc<Self>) {
+    pub(crate) async fn run_requested_flush(self: &Arc<Self>) {
         let flushed = self.flush(|log| match log.needs_flush() {
             true => log.plan_flush(log.log_end_offset()),
             false => log.plan_flush(log.active_base_offset()),
         });
         let has_succeeded = flushed.await;
-        let mut state = self.lock_quietly();
+        let mut state = self.lock_keeping_idle();
         state.is_flush_requested = false;
         if has_succeeded {
             self.request_flush(&mut state);
@@ -77,19 +77,19 @@ impl Partition {
                 return false;
             }
         };
-        blocking::step().await;
+        blocking::yield_between_steps().await;
         let synced = plan.as_ref().map_or(Ok(()), FlushPlan::execute);
-        blocking::step().await;
+        blocking::yield_between_steps().await;
         let mut state = self.lock();
         // A log that was deleted meanwhile needs no sync.
         let Some(log) = &mut state.log else { return true };
         match &synced {
-            Ok(()) => plan.iter().for_each(|plan| log.flushed(plan)),
+            Ok(()) => plan.iter().for_each(|plan| log.on_flushed(plan)),
             Err(error) if error.is_out_of_descriptors() => self.disks.report(error),
             // Fail the log instead of retrying: the kernel may have dropped the dirty pages, and a
             // second sync would succeed without them.
             Err(error) => {
-                log.failed();
+                log.mark_failed();
                 self.disks.fail(error);
             }
         }
@@ -105,7 +105,7 @@ impl Partition {
     pub async fn wait_until_flushed(&self) {
         loop {
             let flushed = self.flushed.notified();
-            if !self.lock_quietly().needs_flush() {
+            if !self.lock_keeping_idle().needs_flush() {
                 return;
             }
             flushed.await;

@@ -8,12 +8,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mutants::{Mutant, RecoveryPath};
-use partition_log::{Log, Reason, StorageError};
-use replica_state::{FollowerLog, Halt};
-use strays::Halted;
+use partition_log::{Log, RemovalReason, StorageError};
+use replica_state::{FollowerHalt, FollowerLog};
+use strays::HaltedFollower;
 
 use super::Partition;
-use super::state::{State, append_failed, change_failed, gone, perform, unwritable};
+use super::state::{
+    State, handle_append_error, handle_log_error, offline_error, perform_effect, unwritable_error,
+};
 use crate::replica::ReplicaError;
 
 /// The follower's position, as reported in its next Fetch request.
@@ -32,12 +34,15 @@ pub struct FetchPosition {
 
 impl State {
     /// Returns the offsets of this follower's log. Fails if the replica is not a follower in
-    /// `leader_epoch`, or has stopped fetching to avoid a truncation.
-    pub(super) fn following(&self, leader_epoch: i32) -> Result<FollowerLog, ReplicaError> {
-        self.replica.follows(leader_epoch)?;
+    /// `leader_epoch`, or is halted.
+    pub(super) fn checked_follower_log(
+        &self,
+        leader_epoch: i32,
+    ) -> Result<FollowerLog, ReplicaError> {
+        self.replica.check_follower(leader_epoch)?;
         match self.halt {
             Some(_) => Err(ReplicaError::Halted),
-            None => self.follower_log().ok_or_else(gone),
+            None => self.follower_log().ok_or_else(offline_error),
         }
     }
 
@@ -46,7 +51,7 @@ impl State {
         leader_epoch: i32,
         offset: Option<i64>,
     ) -> Result<(), ReplicaError> {
-        self.halt = offset.map(|offset| Halt { leader_epoch, offset, resumes: false });
+        self.halt = offset.map(|offset| FollowerHalt { leader_epoch, offset, resumes: false });
         self.halt.map_or(Ok(()), |_| Err(ReplicaError::Halted))
     }
 }
@@ -64,23 +69,25 @@ impl Partition {
         now_ms: i64,
     ) -> Result<i64, ReplicaError> {
         let mut state = self.lock();
-        let is_deleted = self.drop_unverified(&mut state, leader_epoch, leader_log_start_offset)?;
+        let is_deleted =
+            self.drop_unverifiable_records(&mut state, leader_epoch, leader_log_start_offset)?;
         let State { log, replica, .. } = &mut *state;
-        let log = log.as_mut().ok_or_else(gone)?;
+        let log = log.as_mut().ok_or_else(offline_error)?;
         // A successful fetch shows that the leader has all of this log's records. So clear the
         // hold, which protects the log as possibly the only copy of committed records.
-        log.set_hold(None).map_err(|error| change_failed(&self.disks, error.into()))?;
+        log.set_sole_copy_offset(None)
+            .map_err(|error| handle_log_error(&self.disks, error.into()))?;
         let mut follow_offsets = |log: &mut Log| {
             replica.update_follower_high_watermark(
                 leader_high_watermark,
                 log.log_end_offset(),
-                perform,
+                perform_effect,
             );
             if leader_log_start_offset > log.log_start_offset() {
                 let to = leader_log_start_offset.min(replica.high_watermark());
-                log.advance_log_start_offset(to, Reason::LeaderLogStart)
-                    .map_err(|error| change_failed(&self.disks, error.into()))?;
-                replica.log_start_moved(log.log_start_offset(), perform);
+                log.advance_log_start_offset(to, RemovalReason::LeaderLogStart)
+                    .map_err(|error| handle_log_error(&self.disks, error.into()))?;
+                replica.on_log_start_advanced(log.log_start_offset(), perform_effect);
             }
             Ok::<(), ReplicaError>(())
         };
@@ -95,17 +102,17 @@ impl Partition {
             // space, which is meant only for deletions.
             if !self.disks.is_writable(log.directory()) {
                 follow_offsets(log)?;
-                return Err(unwritable());
+                return Err(unwritable_error());
             }
             self.traffic.replication_bytes_in.add(batches.len() as u64);
-            let appended = self.disks.wait(|| {
+            let appended = self.disks.run_blocking(|| {
                 if !is_purge_reported {
-                    log.assume_purged(&batches)?;
+                    log.assume_gaps_purged(&batches)?;
                 }
                 log.append_as_follower(batches, now_ms)
             });
             if let Err(error) = appended {
-                let error = append_failed(&self.disks, log, error);
+                let error = handle_append_error(&self.disks, log, error);
                 follow_offsets(log)?;
                 return Err(error);
             }
@@ -127,16 +134,18 @@ impl Partition {
         leader_log_start_offset: i64,
     ) -> Result<(), ReplicaError> {
         let mut state = self.lock();
-        let log = state.following(leader_epoch)?;
-        let local = state.log.as_ref().ok_or_else(gone)?.end_offset_for_epoch(common_epoch);
-        let to = replica_state::common_end(common_epoch, end_offset, local, log.start_offset);
-        if let Some(halt) = state.guard.diverging_epoch(&log, leader_epoch, to, end_offset) {
+        let log = state.checked_follower_log(leader_epoch)?;
+        let local =
+            state.log.as_ref().ok_or_else(offline_error)?.end_offset_for_epoch(common_epoch);
+        let to =
+            replica_state::common_end_offset(common_epoch, end_offset, local, log.start_offset);
+        if let Some(halt) = state.guard.check_diverging_epoch(&log, leader_epoch, to, end_offset) {
             state.halt = Some(halt);
             return Err(ReplicaError::Halted);
         }
         let reason = match mutants::active(Mutant::TruncateCommitted) {
-            true => Reason::KeptAsStray,
-            false => Reason::Diverged,
+            true => RemovalReason::KeptAsStray,
+            false => RemovalReason::Diverged,
         };
         mutants::reach(RecoveryPath::Divergence);
         self.truncate(&mut state, to, reason)?;
@@ -144,7 +153,7 @@ impl Partition {
         // records in that range now. Waiting for the next Fetch response is unsafe, because this
         // replica may still be in the ISR and be elected first.
         if to == leader_log_start_offset {
-            self.drop_unverified(&mut state, leader_epoch, leader_log_start_offset)?;
+            self.drop_unverifiable_records(&mut state, leader_epoch, leader_log_start_offset)?;
         }
         Ok(())
     }
@@ -152,19 +161,19 @@ impl Partition {
     /// Empties a log that has uncommitted records and ends at or below the leader's log start
     /// offset. The leader keeps no epochs below that offset, so it cannot detect divergence there.
     /// Returns whether the leader has already deleted all offsets that this log covers.
-    fn drop_unverified(
+    fn drop_unverifiable_records(
         &self,
         state: &mut State,
         leader_epoch: i32,
         leader_log_start_offset: i64,
     ) -> Result<bool, ReplicaError> {
-        let own = state.following(leader_epoch)?;
-        let halt = state.guard.accepted(&own, leader_log_start_offset);
+        let own = state.checked_follower_log(leader_epoch)?;
+        let halt = state.guard.check_successful_fetch(&own, leader_log_start_offset);
         state.halt_if(leader_epoch, halt)?;
         let is_deleted = own.end_offset <= leader_log_start_offset;
         if is_deleted && own.high_watermark < own.end_offset && own.last_epoch < Some(leader_epoch)
         {
-            self.restart(state, leader_log_start_offset, Reason::LeaderLogStart)?;
+            self.reset_log(state, leader_log_start_offset, RemovalReason::LeaderLogStart)?;
         }
         Ok(is_deleted)
     }
@@ -173,43 +182,44 @@ impl Partition {
         &self,
         state: &mut State,
         offset: i64,
-        reason: Reason,
+        reason: RemovalReason,
     ) -> Result<(), ReplicaError> {
-        let log = state.log.as_mut().ok_or_else(gone)?;
+        let log = state.log.as_mut().ok_or_else(offline_error)?;
         let end_offset = log.log_end_offset();
-        let truncated = self.disks.wait(|| log.truncate_to(offset, reason));
+        let truncated = self.disks.run_blocking(|| log.truncate_to(offset, reason));
         self.record_truncation(end_offset, log.log_end_offset(), reason);
         // Update the log end offset even after an error, because records may be gone already.
-        state.replica.truncated(log.log_end_offset());
+        state.replica.on_truncation(log.log_end_offset());
         state.record_high_watermark(&self.disks);
-        truncated.map(drop).map_err(|error| change_failed(&self.disks, error))
+        truncated.map(drop).map_err(|error| handle_log_error(&self.disks, error))
     }
 
     /// Handles OFFSET_OUT_OF_RANGE: empties the log and restarts it at `offset`, the leader's log
     /// start offset. Stops fetching instead if that could remove committed records.
-    pub fn restart_at(&self, leader_epoch: i32, offset: i64) -> Result<(), ReplicaError> {
+    pub fn reset_log_at(&self, leader_epoch: i32, offset: i64) -> Result<(), ReplicaError> {
         let mut state = self.lock();
-        let halt = state.guard.out_of_range(&state.following(leader_epoch)?, offset);
+        let halt =
+            state.guard.check_out_of_range(&state.checked_follower_log(leader_epoch)?, offset);
         state.halt_if(leader_epoch, halt)?;
         mutants::reach(RecoveryPath::OutOfRange);
-        self.restart(&mut state, offset, Reason::LeaderLogStart)
+        self.reset_log(&mut state, offset, RemovalReason::LeaderLogStart)
     }
 
-    pub(super) fn restart(
+    pub(super) fn reset_log(
         &self,
         state: &mut State,
         offset: i64,
-        reason: Reason,
+        reason: RemovalReason,
     ) -> Result<(), ReplicaError> {
         let State { log, replica, .. } = state;
-        let log = log.as_mut().ok_or_else(gone)?;
+        let log = log.as_mut().ok_or_else(offline_error)?;
         let end_offset = log.log_end_offset();
         let restarted = log.truncate_fully_and_start_at(offset, reason);
         self.record_truncation(end_offset, log.log_end_offset(), reason);
         // Update the log end offset even after an error, because records may be gone already.
-        replica.truncated(log.log_end_offset());
-        restarted.map_err(|error| change_failed(&self.disks, error))?;
-        replica.restarted_at(offset);
+        replica.on_truncation(log.log_end_offset());
+        restarted.map_err(|error| handle_log_error(&self.disks, error))?;
+        replica.on_log_reset(offset);
         Ok(())
     }
 
@@ -219,9 +229,9 @@ impl Partition {
         leader_epoch: i32,
     ) -> Result<FetchPosition, ReplicaError> {
         let mut state = self.lock();
-        state.following(leader_epoch)?;
+        state.checked_follower_log(leader_epoch)?;
         self.request_flush(&mut state);
-        let log: &Log = state.log.as_ref().ok_or_else(gone)?;
+        let log: &Log = state.log.as_ref().ok_or_else(offline_error)?;
         Ok(FetchPosition {
             offset: log.log_end_offset(),
             last_epoch: log.last_epoch().unwrap_or(-1),
@@ -231,14 +241,14 @@ impl Partition {
         })
     }
 
-    pub fn halt(&self) -> Option<Halt> {
-        self.lock_quietly().halt
+    pub fn halt(&self) -> Option<FollowerHalt> {
+        self.lock_keeping_idle().halt
     }
 
-    pub fn describe_halt(&self) -> Option<Halted> {
-        let state = self.lock_quietly();
+    pub fn describe_halt(&self) -> Option<HaltedFollower> {
+        let state = self.lock_keeping_idle();
         let FollowerLog { end_offset, last_epoch, high_watermark, .. } = state.follower_log()?;
-        Some(Halted {
+        Some(HaltedFollower {
             topic: self.id.topic.to_string(),
             partition: self.id.partition,
             topic_id: self.topic_id,
@@ -250,33 +260,35 @@ impl Partition {
     }
 
     pub fn note_unclean_election(&self, leader_epoch: i32) {
-        self.lock_quietly().guard.note_unclean_election(leader_epoch);
+        self.lock_keeping_idle().guard.note_unclean_election(leader_epoch);
     }
 
     pub fn missed_unclean_election(&self) -> bool {
-        self.lock_quietly().missed_unclean_election()
+        self.lock_keeping_idle().missed_unclean_election()
     }
 
-    /// If this follower has stopped fetching to avoid a truncation, marks its log on disk as
-    /// possibly the only copy of committed records.
-    pub fn hold_halted(&self) -> Result<(), StorageError> {
-        match &mut *self.lock_quietly() {
-            State { log: Some(log), halt: Some(halt), .. } => log.set_hold(Some(halt.offset)),
+    /// If this follower is halted, marks its log on disk as possibly the only copy of committed
+    /// records.
+    pub fn protect_halted_log(&self) -> Result<(), StorageError> {
+        match &mut *self.lock_keeping_idle() {
+            State { log: Some(log), halt: Some(halt), .. } => {
+                log.set_sole_copy_offset(Some(halt.offset))
+            }
             _ => Ok(()),
         }
     }
 
-    /// Truncates a follower that had stopped fetching to avoid that truncation, and lets it fetch
-    /// again. The caller must first back up the records to be removed. Returns false if `halt` is
-    /// outdated.
-    pub fn truncate_halted(&self, halt: Halt) -> Result<bool, ReplicaError> {
+    /// Truncates a halted follower, and lets it fetch again. The caller must first back up the
+    /// records to be removed. Returns false if `halt` is outdated.
+    pub fn truncate_halted(&self, halt: FollowerHalt) -> Result<bool, ReplicaError> {
         let mut state = self.lock();
         if state.halt != Some(halt) {
             return Ok(false);
         }
-        self.truncate(&mut state, halt.offset, Reason::KeptAsStray)?;
-        let log = state.log.as_mut().ok_or_else(gone)?;
-        log.set_hold(None).map_err(|error| change_failed(&self.disks, error.into()))?;
+        self.truncate(&mut state, halt.offset, RemovalReason::KeptAsStray)?;
+        let log = state.log.as_mut().ok_or_else(offline_error)?;
+        log.set_sole_copy_offset(None)
+            .map_err(|error| handle_log_error(&self.disks, error.into()))?;
         state.halt = None;
         Ok(true)
     }

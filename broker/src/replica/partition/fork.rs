@@ -6,7 +6,7 @@
 //! whose last batch predates the recovery first fetches that batch again and compares it.
 
 use metadata::recovery::EPOCHS_SKIPPED;
-use partition_log::Reason;
+use partition_log::RemovalReason;
 use records::{BatchHeader, batches};
 
 use super::Partition;
@@ -15,12 +15,12 @@ use crate::replica::ReplicaError;
 impl Partition {
     /// Returns the offset and leader epoch of the log's last record, if lost cluster metadata was
     /// recovered between that record's epoch and `leader_epoch`.
-    pub fn record_before_recovery(&self, leader_epoch: i32) -> Option<(i64, i32)> {
+    pub fn last_record_before_recovery(&self, leader_epoch: i32) -> Option<(i64, i32)> {
         if leader_epoch < EPOCHS_SKIPPED {
             return None;
         }
         let log =
-            self.lock_quietly().follower_log().filter(|it| it.start_offset < it.end_offset)?;
+            self.lock_keeping_idle().follower_log().filter(|it| it.start_offset < it.end_offset)?;
         let epoch = log.last_epoch.filter(|it| *it <= leader_epoch - EPOCHS_SKIPPED)?;
         Some((log.end_offset - 1, epoch))
     }
@@ -28,12 +28,16 @@ impl Partition {
     /// Compares this follower's last batch with the leader's copy, which is the first batch in
     /// `fetched`. If they conflict, truncates all records of that leader epoch and returns true. If
     /// those records may be committed, stops replicating instead.
-    pub fn truncate_fork(&self, leader_epoch: i32, fetched: &[u8]) -> Result<bool, ReplicaError> {
+    pub fn truncate_if_forked(
+        &self,
+        leader_epoch: i32,
+        fetched: &[u8],
+    ) -> Result<bool, ReplicaError> {
         let Some((own, leaders)) = self.last_batch().zip(first_header(fetched)) else {
             return Ok(false);
         };
         let mut state = self.lock();
-        let log = state.following(leader_epoch)?;
+        let log = state.checked_follower_log(leader_epoch)?;
         if !conflicts(&own, &leaders, log.is_compacted) {
             return Ok(false);
         }
@@ -41,18 +45,18 @@ impl Partition {
         tracing::warn!("{}: the leader has other records in epoch {epoch}", self.id);
         let entry = state.log.iter().flat_map(|it| it.leader_epochs()).find(|it| it.epoch == epoch);
         let start = entry.map_or(own.base_offset, |it| it.start_offset).max(log.start_offset);
-        if let Some(halt) = state.guard.conflicting_records(&log, leader_epoch, start) {
+        if let Some(halt) = state.guard.check_conflicting_records(&log, leader_epoch, start) {
             state.halt = Some(halt);
             return Err(ReplicaError::Halted);
         }
-        self.truncate(&mut state, start, Reason::Diverged).map(|()| true)
+        self.truncate(&mut state, start, RemovalReason::Diverged).map(|()| true)
     }
 
     /// The header of the last batch in the log, or `None` if it is unreadable.
     fn last_batch(&self) -> Option<BatchHeader> {
         let read = self
             .read_log(|log, _| log.read(log.log_end_offset() - 1, 1, log.log_end_offset(), true))?;
-        first_header(self.disks.wait(|| read.ok()?.execute().ok())?.first()?)
+        first_header(self.disks.run_blocking(|| read.ok()?.execute().ok())?.first()?)
     }
 }
 

@@ -21,15 +21,17 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use metadata::{BrokerId, TopicPartition, Uuid};
 use mutants::Mutant;
-use partition_log::{Appended, HighWatermarkSlot, Log, LogConfig, Reason, Removed, StorageError};
-use replica_state::{Applied, IsrProposal, Moves, Peers, Proposed, Role};
+use partition_log::{
+    AppendInfo, HighWatermarkSlot, Log, LogConfig, RemovalReason, RetentionResult, StorageError,
+};
+use replica_state::{IsrProposal, IsrProposalOutcome, PeerLiveness, Role, RoleChange, WakeOn};
 use tokio::sync::Notify;
 
-pub use self::appending::Acknowledge;
-pub use self::reading::{Fetch, Fetched, Reader};
-use self::state::{State, change_failed, gone, perform};
+pub use self::appending::AckCondition;
+pub use self::reading::{Fetch, FetchResult, Reader};
+use self::state::{State, handle_log_error, offline_error, perform_effect};
 
-use super::waiting::Signal;
+use super::waiting::ReaderSignal;
 use super::{Disks, ReplicaError};
 use crate::clock::monotonic_ms;
 use crate::logs::CheckpointOffsets;
@@ -66,15 +68,14 @@ struct IdleFlags {
 /// The result of an append on the leader.
 #[derive(Clone, Copy, Debug)]
 pub struct LeaderAppended {
-    pub appended: Appended,
+    pub appended: AppendInfo,
     pub log_start_offset: i64,
     /// Whether the log needs a sync, so that even an acks=1 producer has to wait.
     pub awaits_flush: bool,
 }
 
-/// The metrics of a replica at one moment.
 #[derive(Clone, Copy, Debug)]
-pub struct Measured {
+pub struct ReplicaMetrics {
     pub offsets: Offsets,
     pub size_bytes: u64,
     pub segments: usize,
@@ -150,13 +151,13 @@ impl Partition {
     /// Attaches this replica's entry in the log directory's high watermark file, which preserves
     /// the high watermark if the process is killed.
     pub(crate) fn with_slot(self, slot: HighWatermarkSlot) -> Self {
-        self.lock_quietly().slot = Some(slot);
+        self.lock_keeping_idle().slot = Some(slot);
         self
     }
 
     /// Moves the log to another log directory by calling `switch`, which returns the replica's
     /// entry in that directory's high watermark file. `None` if the log is gone, or if this
-    /// follower has stopped fetching to avoid a truncation.
+    /// follower is halted.
     pub(crate) fn relocate<E>(
         &self,
         switch: impl FnOnce(&mut Log, i64) -> Result<HighWatermarkSlot, E>,
@@ -167,13 +168,13 @@ impl Partition {
     }
 
     pub(crate) fn leader_epoch(&self) -> i32 {
-        self.lock_quietly().replica.leader_epoch()
+        self.lock_keeping_idle().replica.leader_epoch()
     }
 
     /// Locks the state for an operation that may change the replica, and clears [`IdleFlags`] so
     /// that the periodic ISR and disk checks visit it again.
     fn lock(&self) -> MutexGuard<'_, State> {
-        let state = self.lock_quietly();
+        let state = self.lock_keeping_idle();
         self.idle.isr.store(false, Ordering::Relaxed);
         self.idle.disk.store(false, Ordering::Relaxed);
         state
@@ -181,11 +182,11 @@ impl Partition {
 
     /// Locks the state without clearing [`IdleFlags`], so the periodic ISR and disk checks keep
     /// skipping an idle replica.
-    fn lock_quietly(&self) -> MutexGuard<'_, State> {
+    fn lock_keeping_idle(&self) -> MutexGuard<'_, State> {
         if let Ok(state) = self.state.try_lock() {
             return state;
         }
-        self.disks.wait(|| locks::strict::lock(&self.state))
+        self.disks.run_blocking(|| locks::strict::lock(&self.state))
     }
 
     /// Applies the leader and ISR that the controller has committed.
@@ -194,7 +195,7 @@ impl Partition {
         partition: &metadata::Partition,
         me: BrokerId,
         now_ms: i64,
-    ) -> Applied {
+    ) -> RoleChange {
         let mut state = self.lock();
         state.update_flush_limit();
         self.request_flush(&mut state);
@@ -212,37 +213,38 @@ impl Partition {
         state.is_replicated = partition.replicas.len() > 1;
         let leader_may_lack_records = state.missed_unclean_election();
         let State { log, replica, halt, trace, .. } = &mut *state;
-        let Some(log) = log else { return Applied::Unchanged };
-        let applied = replica.apply(partition, me, log.log_end_offset(), now_ms, perform);
+        let Some(log) = log else { return RoleChange::Unchanged };
+        let applied = replica.apply(partition, me, log.log_end_offset(), now_ms, perform_effect);
         match applied {
-            Applied::Unchanged => {}
-            Applied::Leading => {
+            RoleChange::Unchanged => {}
+            RoleChange::Leading => {
                 log.assign_leader_epoch(partition.leader_epoch, log.log_end_offset());
                 *halt = None;
                 // Lower the purged offset (below which compaction has removed tombstones) to at
                 // most the log end offset. It can be higher if an unclean election made a partly
                 // replicated log the leader's.
                 let purged = log.compaction_offsets().purged.min(log.log_end_offset());
-                if let Err(error) = log.set_hold(None).and_then(|()| log.set_purged_offset(purged))
+                if let Err(error) =
+                    log.set_sole_copy_offset(None).and_then(|()| log.set_purged_offset(purged))
                 {
                     self.disks.report(&error);
                 }
             }
-            Applied::Following { .. } => {
+            RoleChange::Following { .. } => {
                 *trace = None;
                 // If this follower stopped fetching to avoid a truncation, let it resume once there
                 // is a new leader, which may have the records that the old leader lacked.
                 *halt = halt.filter(|_| partition.leader.is_none());
                 if mutants::active(Mutant::TruncateToHighWatermark) {
-                    log.truncate_to(replica.high_watermark(), Reason::Diverged).ok();
+                    log.truncate_to(replica.high_watermark(), RemovalReason::Diverged).ok();
                 }
                 if !leader_may_lack_records
-                    && log.hold().is_none()
+                    && log.sole_copy_offset().is_none()
                     && let Some(damage) = replica.take_truncation_offset(partition, me)
                 {
                     match log.truncate_corrupt(damage) {
                         Ok(end) => {
-                            replica.truncated(end);
+                            replica.on_truncation(end);
                             tracing::warn!(
                                 "{}: truncated to offset {end} to replicate the unreadable part again",
                                 self.id
@@ -258,12 +260,12 @@ impl Partition {
     }
 
     /// Returns the ISR change to propose now. No other change is proposed while it is pending.
-    pub fn propose_isr(&self, peers: &Peers<'_>) -> Proposed {
-        let mut state = self.lock_quietly();
+    pub fn propose_isr(&self, peers: &PeerLiveness<'_>) -> IsrProposalOutcome {
+        let mut state = self.lock_keeping_idle();
         let log_end_offset = state.log_end_offset();
         let proposed = state.replica.propose_isr(log_end_offset, peers);
-        let idle =
-            proposed == Proposed::Nothing && !state.replica.has_lagging_follower(log_end_offset);
+        let idle = proposed == IsrProposalOutcome::Nothing
+            && !state.replica.has_lagging_follower(log_end_offset);
         self.idle.isr.store(idle, Ordering::Relaxed);
         proposed
     }
@@ -283,18 +285,18 @@ impl Partition {
     pub fn withdraw_isr(&self, proposal: &IsrProposal) {
         let mut state = self.lock();
         let log_end_offset = state.log_end_offset();
-        state.replica.withdraw_isr(proposal, log_end_offset, perform);
+        state.replica.withdraw_isr(proposal, log_end_offset, perform_effect);
         state.record_high_watermark(&self.disks);
     }
 
-    pub fn subscribe(&self, signal: Arc<Signal>, index: u32, moves: Moves) -> usize {
+    pub fn subscribe(&self, signal: Arc<ReaderSignal>, index: u32, moves: WakeOn) -> usize {
         self.lock().replica.subscribe(signal, index, moves)
     }
 
     /// Waits until everything below `offset` is replicated, or this replica stops leading.
     pub async fn wait_for_high_watermark(&self, offset: i64) {
-        let signal = Arc::new(Signal::default());
-        let key = self.subscribe(signal.clone(), 0, Moves::HighWatermark);
+        let signal = Arc::new(ReaderSignal::default());
+        let key = self.subscribe(signal.clone(), 0, WakeOn::HighWatermark);
         let _subscription = Subscription { partition: self, key };
         loop {
             let waits = {
@@ -314,17 +316,17 @@ impl Partition {
     }
 
     pub fn offsets(&self) -> Result<Offsets, ReplicaError> {
-        self.lock_quietly().offsets().ok_or_else(gone)
+        self.lock_keeping_idle().offsets().ok_or_else(offline_error)
     }
 
     /// The replica's current metrics, or `None` once it was deleted or its disk failed.
-    pub fn measure(&self) -> Option<Measured> {
-        let state = self.lock_quietly();
+    pub fn metrics_snapshot(&self) -> Option<ReplicaMetrics> {
+        let state = self.lock_keeping_idle();
         let (log, offsets) = (state.log.as_ref()?, state.offsets()?);
-        Some(Measured {
+        Some(ReplicaMetrics {
             offsets,
             size_bytes: log.size_bytes(),
-            segments: log.segments(),
+            segments: log.segment_count(),
             min_isr: state.replica.min_isr(),
             follower_lag: state.replica.follower_lag(offsets.log_end_offset),
             oldest_transaction_start_ms: log.oldest_transaction_start_ms(),
@@ -342,14 +344,14 @@ impl Partition {
         let mut guard = self.lock();
         let State { log, replica, .. } = &mut *guard;
         replica.leader(current_leader_epoch)?;
-        Ok(work(log.as_mut().ok_or_else(gone)?, replica.high_watermark()))
+        Ok(work(log.as_mut().ok_or_else(offline_error)?, replica.high_watermark()))
     }
 
     /// Whether the high watermark may be reported to clients as the latest offset. A new leader
     /// must first advance it to the start of its epoch (KIP-207). Once true, it stays true for the
     /// leader epoch.
     pub fn has_current_high_watermark(&self) -> bool {
-        let replica = &self.lock_quietly().replica;
+        let replica = &self.lock_keeping_idle().replica;
         // Return true on a follower, which rejects the request anyway with NOT_LEADER_OR_FOLLOWER.
         replica
             .leader(-1)
@@ -367,17 +369,17 @@ impl Partition {
     /// Calls `read` with the log and the high watermark, in any role. `None` once the log is
     /// deleted.
     pub fn read_log<T>(&self, read: impl FnOnce(&Log, i64) -> T) -> Option<T> {
-        let state = self.lock_quietly();
+        let state = self.lock_keeping_idle();
         state.log.as_ref().map(|log| read(log, state.replica.high_watermark()))
     }
 
     /// Returns the offsets to checkpoint, and remembers them as checkpointed. `None` if the log is
     /// gone, or if neither the offsets changed nor the log was truncated since the last checkpoint.
     pub(crate) fn checkpoint(&self) -> Option<Checkpoint> {
-        let state = self.lock_quietly();
+        let state = self.lock_keeping_idle();
         let log = state.log.as_ref()?;
         let now = CheckpointOffsets::of(log, state.replica.high_watermark());
-        let truncations = log.corrects_checkpoints();
+        let truncations = log.pending_checkpoint_correction();
         let has_changed = locks::strict::lock(&self.checkpointed).replace(now) != Some(now);
         let has_work = truncations.is_some() || has_changed || log.has_retired_files();
         let idle = log.is_fully_flushed() && !has_work;
@@ -389,7 +391,7 @@ impl Partition {
     /// Deletes the segments that exceed the retention time or size, and wakes followers so that
     /// they advance their log start offsets too. Also expires idle producers. `None` once the
     /// replica is deleted, or while its configuration may be outdated.
-    pub fn retain(&self, now_ms: i64) -> Option<Result<Removed, StorageError>> {
+    pub fn enforce_retention(&self, now_ms: i64) -> Option<Result<RetentionResult, StorageError>> {
         if !self.has_current_config() {
             return None;
         }
@@ -400,7 +402,7 @@ impl Partition {
         let removed = log.delete_old_segments(now_ms, replica.high_watermark());
         log.expire_producers(now_ms);
         if log.log_start_offset() != log_start_offset {
-            replica.log_start_moved(log.log_start_offset(), perform);
+            replica.on_log_start_advanced(log.log_start_offset(), perform_effect);
         }
         Some(removed)
     }
@@ -411,15 +413,15 @@ impl Partition {
         let mut guard = self.lock();
         let State { log, replica, .. } = &mut *guard;
         replica.leader(-1)?;
-        let log = log.as_mut().ok_or_else(gone)?;
+        let log = log.as_mut().ok_or_else(offline_error)?;
         let offset = if offset == -1 { replica.high_watermark() } else { offset };
         if offset < 0 || offset > replica.high_watermark() {
             return Err(ReplicaError::OffsetOutOfRange);
         }
         if offset > log.log_start_offset() {
-            log.advance_log_start_offset(offset, Reason::DeleteRecords)
-                .map_err(|error| change_failed(&self.disks, error.into()))?;
-            replica.log_start_moved(log.log_start_offset(), perform);
+            log.advance_log_start_offset(offset, RemovalReason::DeleteRecords)
+                .map_err(|error| handle_log_error(&self.disks, error.into()))?;
+            replica.on_log_start_advanced(log.log_start_offset(), perform_effect);
         }
         Ok(log.log_start_offset())
     }
@@ -434,14 +436,14 @@ impl Partition {
         let mut guard = self.lock();
         let State { log, replica, .. } = &mut *guard;
         replica.rearm(subscription);
-        let log_start_offset = log.as_ref().ok_or_else(gone)?.log_start_offset();
+        let log_start_offset = log.as_ref().ok_or_else(offline_error)?.log_start_offset();
         Ok(replica.leader(-1)?.low_watermark(log_start_offset, is_alive))
     }
 
     /// Whether this broker is the leader, and no other replica is eligible to replace it.
-    pub fn leads_alone(&self) -> bool {
+    pub fn is_only_eligible_leader(&self) -> bool {
         matches!(
-            self.lock_quietly().replica.role(),
+            self.lock_keeping_idle().replica.role(),
             Role::Leader(leader) if !leader.may_be_replaced()
         )
     }
@@ -449,23 +451,23 @@ impl Partition {
     /// The time at which this broker's current leader epoch began, or `None` if it is not the
     /// leader.
     pub fn leads_since_ms(&self) -> Option<i64> {
-        match self.lock_quietly().replica.role() {
+        match self.lock_keeping_idle().replica.role() {
             Role::Leader(leader) => Some(leader.since_ms),
             _ => None,
         }
     }
 
     /// The leader epoch, if this broker is the leader and the epoch began at most `age_ms` ago.
-    pub fn leader_epoch_within(&self, age_ms: i64) -> Option<i32> {
+    pub fn leader_epoch_if_recent(&self, age_ms: i64) -> Option<i32> {
         let earliest_ms = monotonic_ms() - age_ms;
-        match self.lock_quietly().replica.role() {
+        match self.lock_keeping_idle().replica.role() {
             Role::Leader(leader) if leader.since_ms >= earliest_ms => Some(leader.leader_epoch),
             _ => None,
         }
     }
 
     pub fn min_isr(&self) -> usize {
-        self.lock_quietly().replica.min_isr()
+        self.lock_keeping_idle().replica.min_isr()
     }
 
     pub fn configure(self: &Arc<Self>, config: LogConfig, min_isr: usize) {
@@ -476,7 +478,7 @@ impl Partition {
         state.update_flush_limit();
         self.request_flush(&mut state);
         self.flushed.notify_waiters();
-        state.replica.configure(min_isr, log_end_offset, perform);
+        state.replica.set_min_isr(min_isr, log_end_offset, perform_effect);
         state.record_high_watermark(&self.disks);
     }
 
@@ -484,7 +486,7 @@ impl Partition {
     /// the new leader. Returns the log, for the caller to close or delete.
     pub fn take_log(&self) -> Option<Log> {
         let mut state = self.lock();
-        state.replica.end(perform);
+        state.replica.stop(perform_effect);
         (state.halt, state.slot) = (None, None);
         self.flushed.notify_waiters();
         state.log.take()

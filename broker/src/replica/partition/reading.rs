@@ -2,11 +2,11 @@
 
 use metadata::BrokerId;
 use mutants::Mutant;
-use partition_log::{AbortLookup, Log, Read, ReadError};
-use replica_state::Acknowledgement;
+use partition_log::{AbortLookup, Log, PlannedRead, ReadError};
+use replica_state::FollowerProgress;
 
 use super::Partition;
-use super::state::{State, gone, perform};
+use super::state::{State, offline_error, perform_effect};
 use crate::replica::ReplicaError;
 
 /// What kind of reader fetches, and how far it may read.
@@ -43,13 +43,13 @@ pub struct Fetch {
 }
 
 #[derive(Default)]
-pub struct Fetched {
+pub struct FetchResult {
     pub high_watermark: i64,
     pub last_stable_offset: i64,
     pub log_start_offset: i64,
     /// If the reader's log has diverged: the largest common epoch and its end offset.
     pub diverging: Option<(i32, i64)>,
-    pub data: Option<Read>,
+    pub data: Option<PlannedRead>,
     /// For a `read_committed` consumer: finds the aborted transactions in `data`.
     pub aborts: AbortLookup,
     /// The offset up to which all other replicas have compacted. Sent to a follower of a compacted
@@ -76,20 +76,20 @@ impl Partition {
         fetch: &Fetch,
         subscription: Option<usize>,
         now_ms: i64,
-    ) -> Result<Fetched, ReplicaError> {
+    ) -> Result<FetchResult, ReplicaError> {
         let mut state = self.lock();
         if let Some(key) = subscription {
             state.replica.rearm(key);
         }
-        let on_follower = state.admit(fetch)?;
+        let on_follower = state.check_can_serve(fetch)?;
         let (log, high_watermark) =
-            (state.log.as_ref().ok_or_else(gone)?, state.replica.high_watermark());
-        let mut fetched = Fetched {
+            (state.log.as_ref().ok_or_else(offline_error)?, state.replica.high_watermark());
+        let mut fetched = FetchResult {
             high_watermark,
             last_stable_offset: log.last_stable_offset(high_watermark),
             log_start_offset: log.log_start_offset(),
-            diverging: divergence(log, fetch)?,
-            ..Fetched::default()
+            diverging: diverging_epoch(log, fetch)?,
+            ..FetchResult::default()
         };
         if fetched.diverging.is_some() {
             return Ok(fetched);
@@ -117,7 +117,7 @@ impl Partition {
                 fetched.data = Some(read);
                 Ok(())
             });
-        planned.map_err(|error| self.read_failed(&mut state, fetch.offset, &error))?;
+        planned.map_err(|error| self.handle_read_error_locked(&mut state, fetch.offset, &error))?;
         if let Reader::Follower { id, epoch, compacted_offset } = fetch.reader {
             fetched.purged_offset = state
                 .log
@@ -134,7 +134,7 @@ impl Partition {
             fetched.removal_bound = state
                 .compacted_offset()
                 .map(|own| own.min(leader.followers_compacted_offset(Some(id))));
-            let acknowledgement = Acknowledgement {
+            let acknowledgement = FollowerProgress {
                 broker: id,
                 broker_epoch: epoch,
                 fetch_offset: fetch.offset,
@@ -142,30 +142,34 @@ impl Partition {
                 leader_log_start_offset: fetched.log_start_offset,
                 compacted_offset,
             };
-            fetched.may_join_isr =
-                state.replica.acknowledge(&acknowledgement, limit, now_ms, perform);
+            fetched.may_join_isr = state.replica.record_follower_fetch(
+                &acknowledgement,
+                limit,
+                now_ms,
+                perform_effect,
+            );
             state.record_high_watermark(&self.disks);
-            let offsets = state.offsets().ok_or_else(gone)?;
+            let offsets = state.offsets().ok_or_else(offline_error)?;
             fetched.high_watermark = offsets.high_watermark;
             fetched.last_stable_offset = offsets.last_stable_offset;
         }
         Ok(fetched)
     }
 
-    /// Selects a consumer's preferred read replica. See [`replica_state::Replica::read_replica`].
-    pub fn read_replica(
+    /// Selects a consumer's preferred read replica. See [`replica_state::Replica::preferred_read_replica`].
+    pub fn preferred_read_replica(
         &self,
         consumer: u64,
         offset: i64,
         candidates: &[BrokerId],
     ) -> Option<BrokerId> {
-        self.lock_quietly().replica.read_replica(consumer, offset, candidates)
+        self.lock_keeping_idle().replica.preferred_read_replica(consumer, offset, candidates)
     }
 }
 
 impl State {
     /// Checks that this replica may serve the fetch, and returns whether it does so as a follower.
-    fn admit(&self, fetch: &Fetch) -> Result<bool, ReplicaError> {
+    fn check_can_serve(&self, fetch: &Fetch) -> Result<bool, ReplicaError> {
         let accepts_follower =
             matches!(fetch.reader, Reader::Client { accepts_follower: true, .. });
         if !(accepts_follower && self.replica.is_readable_follower() && self.halt.is_none()) {
@@ -177,18 +181,18 @@ impl State {
                 _ => Ok(false),
             };
         }
-        self.replica.follows(fetch.current_leader_epoch)?;
-        let log = self.log.as_ref().ok_or_else(gone)?;
+        self.replica.check_follower(fetch.current_leader_epoch)?;
+        let log = self.log.as_ref().ok_or_else(offline_error)?;
         // A follower never returns an out-of-range or divergence error, which would make the
         // consumer reset its position. It sends the consumer to the leader instead.
         let has_position = (log.log_start_offset()..=log.log_end_offset()).contains(&fetch.offset)
-            && matches!(divergence(log, fetch), Ok(None));
+            && matches!(diverging_epoch(log, fetch), Ok(None));
         if has_position { Ok(true) } else { Err(ReplicaError::NotLeader) }
     }
 }
 
 /// The largest common epoch and its end offset, if the reader has records that this log lacks.
-fn divergence(log: &Log, fetch: &Fetch) -> Result<Option<(i32, i64)>, ReplicaError> {
+fn diverging_epoch(log: &Log, fetch: &Fetch) -> Result<Option<(i32, i64)>, ReplicaError> {
     if fetch.last_fetched_epoch < 0 || mutants::active(Mutant::IgnoreLeaderEpoch) {
         return Ok(None);
     }

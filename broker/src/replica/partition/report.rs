@@ -1,7 +1,7 @@
 //! Reports a replica's log end offset and epochs. After lost cluster metadata has been recovered,
 //! the controller uses these reports to elect leaders.
 
-use metadata::log_report::{LogEnd, LogState, OpenLog};
+use metadata::log_report::{LogEnd, LogState, OpenLogState};
 
 use super::Partition;
 
@@ -10,14 +10,14 @@ impl Partition {
     /// until the replica is a leader or follower. Also false after a recovery of lost cluster
     /// metadata, until the partition's next leader election.
     pub fn has_current_config(&self) -> bool {
-        let state = self.lock_quietly();
+        let state = self.lock_keeping_idle();
         state.replica.leader_epoch() >= 0 && !state.awaits_log_ends
     }
 
     /// The log's offsets and epochs, from which the controller elects a leader after a metadata
     /// recovery. `None` once the log is closed or deleted.
     pub fn log_state(&self) -> Option<LogState> {
-        let state = self.lock_quietly();
+        let state = self.lock_keeping_idle();
         let log = state.log.as_ref()?;
         let end = log.log_end_offset();
         // Report the leader epoch of the last record. Later epochs in which this replica was the
@@ -28,7 +28,7 @@ impl Partition {
                 .then(|| epoch_before(offset).map_or(-1, |it| it.epoch)),
             offset,
         };
-        Some(LogState::Open(OpenLog {
+        Some(LogState::Open(OpenLogState {
             leader_epoch: state.replica.leader_epoch().max(log.last_epoch().unwrap_or(-1)),
             start_offset: log.log_start_offset(),
             end: up_to(end),

@@ -3,25 +3,25 @@
 use std::sync::Arc;
 
 use mutants::Mutant;
-use partition_log::{AppendError, Appended, HighWatermarkSlot, Log, LogError};
-use replica_state::{Effect, FollowerLog, Halt, Replica, TruncationGuard};
+use partition_log::{AppendError, AppendInfo, HighWatermarkSlot, Log, LogError};
+use replica_state::{Effect, FollowerHalt, FollowerLog, Replica, TruncationGuard};
 
 use super::corruption::Corruption;
 use super::trace::Trace;
-use super::{Acknowledge, LeaderAppended, Offsets};
-use crate::replica::waiting::{Completion, Signal};
+use super::{AckCondition, LeaderAppended, Offsets};
+use crate::replica::waiting::{ProduceCompletion, ReaderSignal};
 use crate::replica::{Disks, ReplicaError};
 
 /// A delayed produce request, and the index of this partition within that request.
-pub(super) type Producer = (Arc<Completion>, usize);
+pub(super) type DelayedProduceSlot = (Arc<ProduceCompletion>, usize);
 
 pub(super) struct State {
     /// The replica's log, or `None` once the replica was deleted or its disk failed.
     pub(super) log: Option<Log>,
-    pub(super) replica: Replica<Producer, Arc<Signal>>,
+    pub(super) replica: Replica<DelayedProduceSlot, Arc<ReaderSignal>>,
     pub(super) guard: TruncationGuard,
     /// Set while this follower has stopped fetching to avoid truncating possibly committed records.
-    pub(super) halt: Option<Halt>,
+    pub(super) halt: Option<FollowerHalt>,
     pub(super) slot: Option<HighWatermarkSlot>,
     /// Whether the partition has other replicas. If not, the high watermark is not persisted in
     /// `slot`, because it is needed only to keep a follower from truncating committed records.
@@ -41,12 +41,12 @@ pub(super) struct State {
 }
 
 /// Completes a delayed produce or wakes a delayed fetch, as the replica state machine requests.
-pub(super) fn perform(effect: Effect<'_, Producer, Arc<Signal>>) {
+pub(super) fn perform_effect(effect: Effect<'_, DelayedProduceSlot, Arc<ReaderSignal>>) {
     match effect {
         Effect::Settled((completion, slot), outcome) => {
-            completion.settle(Some(slot), outcome.map_err(ReplicaError::from));
+            completion.complete_slot(Some(slot), outcome.map_err(ReplicaError::from));
         }
-        Effect::Moved(signal, index) => signal.mark(index),
+        Effect::Moved(signal, index) => signal.mark_changed(index),
         Effect::Woken(signal) => signal.wake(),
     }
 }
@@ -78,7 +78,7 @@ impl State {
             end_offset: log.log_end_offset(),
             high_watermark: self.replica.high_watermark(),
             last_epoch: log.epoch_of(log.log_end_offset() - 1),
-            hold: log.hold(),
+            hold: log.sole_copy_offset(),
             is_compacted: log.config().compact || log.cleaned_offset().is_some(),
         })
     }
@@ -92,14 +92,14 @@ impl State {
     /// whenever the high watermark may have changed.
     pub(super) fn record_high_watermark(&mut self, disks: &Disks) {
         let high_watermark = self.replica.high_watermark();
-        self.trace.take_if(|it| it.advanced(high_watermark));
+        self.trace.take_if(|it| it.on_high_watermark_advanced(high_watermark));
         if let Some(log) = &mut self.log {
             log.forget_replicated_transactions(high_watermark);
         }
         if let (Some(slot), Some(log)) = (&mut self.slot, &self.log)
             && self.is_replicated
             && !slot.is_at(high_watermark)
-            && let Err(error) = disks.wait(|| slot.write(log, high_watermark))
+            && let Err(error) = disks.run_blocking(|| slot.write(log, high_watermark))
         {
             disks.report(&error);
         }
@@ -131,52 +131,54 @@ impl State {
         &mut self,
         disks: &Disks,
         acks_all: bool,
-        wait: Option<(&Arc<Completion>, usize, Acknowledge)>,
-        write: impl FnOnce(&mut Log, i32) -> Result<Appended, AppendError>,
+        wait: Option<(&Arc<ProduceCompletion>, usize, AckCondition)>,
+        write: impl FnOnce(&mut Log, i32) -> Result<AppendInfo, AppendError>,
     ) -> Result<LeaderAppended, ReplicaError> {
-        let leader_epoch = self.replica.may_append(acks_all)?;
-        let log = self.log.as_mut().ok_or_else(gone)?;
+        let leader_epoch = self.replica.check_leader_append(acks_all)?;
+        let log = self.log.as_mut().ok_or_else(offline_error)?;
         // Reject all appends on a full disk. A small batch may still fit after a larger one was
         // rejected, which would reorder the producer's records.
         if !disks.is_writable(log.directory()) {
-            return Err(unwritable());
+            return Err(unwritable_error());
         }
         let appended =
-            write(log, leader_epoch).map_err(|error| append_failed(disks, log, error))?;
+            write(log, leader_epoch).map_err(|error| handle_append_error(disks, log, error))?;
         let required = appended.last_offset + 1;
         let (log_start_offset, log_end_offset) = (log.log_start_offset(), log.log_end_offset());
         if let Some(trace) = &mut self.trace {
-            trace.appended(required);
+            trace.on_append(required);
         }
         self.update_flush_limit();
         if let Some((completion, slot, when)) = wait {
-            completion.expect();
+            completion.expect_partition();
             let producer = (completion.clone(), slot);
             match when {
-                Acknowledge::WhenReplicated => self.replica.wait(required, producer, perform),
-                Acknowledge::WhenFlushed => {
-                    self.replica.wait_for_flush(required, producer, perform)
+                AckCondition::WhenReplicated => {
+                    self.replica.wait_for_replication(required, producer, perform_effect)
+                }
+                AckCondition::WhenFlushed => {
+                    self.replica.wait_for_flush(required, producer, perform_effect)
                 }
             }
         }
         if !appended.duplicate {
-            self.replica.appended(log_end_offset, perform);
+            self.replica.on_append(log_end_offset, perform_effect);
         }
         self.record_high_watermark(disks);
         Ok(LeaderAppended { appended, log_start_offset, awaits_flush: self.needs_flush() })
     }
 }
 
-pub(super) fn unwritable() -> ReplicaError {
+pub(super) fn unwritable_error() -> ReplicaError {
     ReplicaError::Storage("the log directory of this replica has failed or is full".into())
 }
 
-pub(super) fn gone() -> ReplicaError {
+pub(super) fn offline_error() -> ReplicaError {
     ReplicaError::Storage("the replica is offline or was removed".into())
 }
 
 /// Converts the error of a failed append, and reports an I/O error to [`Disks`].
-pub(super) fn append_failed(disks: &Disks, log: &Log, error: AppendError) -> ReplicaError {
+pub(super) fn handle_append_error(disks: &Disks, log: &Log, error: AppendError) -> ReplicaError {
     match &error {
         AppendError::Io(storage) if log.has_failed() => disks.fail(storage),
         AppendError::Io(storage) => disks.report(storage),
@@ -185,7 +187,7 @@ pub(super) fn append_failed(disks: &Disks, log: &Log, error: AppendError) -> Rep
     error.into()
 }
 
-pub(super) fn change_failed(disks: &Disks, error: LogError) -> ReplicaError {
+pub(super) fn handle_log_error(disks: &Disks, error: LogError) -> ReplicaError {
     if let LogError::Storage(storage) = &error {
         disks.report(storage);
     }

@@ -1,7 +1,7 @@
 //! Records events in the flight recorder (the in-memory diagnostic event log) when a leader first
 //! appends and first commits records after a leader or ISR change.
 
-use partition_log::Reason;
+use partition_log::RemovalReason;
 use recorder::{Event, PartitionId, ReplicaSample, record};
 use replica_state::Role;
 
@@ -20,7 +20,7 @@ pub(super) struct Trace {
 
 impl Trace {
     #[cold]
-    pub(super) fn appended(&mut self, end_offset: i64) {
+    pub(super) fn on_append(&mut self, end_offset: i64) {
         if self.appended_offset.is_none() {
             self.appended_offset = Some(end_offset);
             record(Event::FirstAppend { partition: self.partition.clone(), end_offset });
@@ -31,7 +31,7 @@ impl Trace {
     /// commits one of the tracked offsets. Returns true once the first append after the leader or
     /// ISR change is committed.
     #[cold]
-    pub(super) fn advanced(&mut self, offset: i64) -> bool {
+    pub(super) fn on_high_watermark_advanced(&mut self, offset: i64) -> bool {
         let is_complete = self.appended_offset.is_some_and(|it| it <= offset);
         if is_complete || self.waiting_offset.take_if(|it| *it <= offset).is_some() {
             record(Event::HighWatermarkAdvanced { partition: self.partition.clone(), offset });
@@ -41,27 +41,27 @@ impl Trace {
 }
 
 impl Partition {
-    pub(crate) fn recorded_id(&self) -> PartitionId {
+    pub(crate) fn flight_recorder_id(&self) -> PartitionId {
         PartitionId { topic: self.id.topic.clone(), index: self.id.partition }
     }
 
     /// Starts tracing the next append and commit. Call it before applying a leader or ISR change
     /// that may unblock writes.
     pub(crate) fn begin_trace(&self) {
-        let mut state = self.lock_quietly();
+        let mut state = self.lock_keeping_idle();
         let next = state.replica.high_watermark() + 1;
         let is_waiting = state.replica.leader(-1).is_ok() && next <= state.log_end_offset();
         state.trace = Some(Box::new(Trace {
-            partition: self.recorded_id(),
+            partition: self.flight_recorder_id(),
             waiting_offset: is_waiting.then_some(next),
             appended_offset: None,
         }));
     }
 
-    pub(super) fn record_truncation(&self, from: i64, to: i64, reason: Reason) {
+    pub(super) fn record_truncation(&self, from: i64, to: i64, reason: RemovalReason) {
         if to < from {
             record(Event::Truncated {
-                partition: self.recorded_id(),
+                partition: self.flight_recorder_id(),
                 from,
                 to,
                 reason: reason.to_string(),

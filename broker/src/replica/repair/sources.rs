@@ -10,7 +10,7 @@ use kafka::ErrorCode;
 use kafka::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
 use metadata::{BrokerId, ClusterImage};
 use mutants::RecoveryPath;
-use partition_log::{CompactionOffsets, REPAIR_BYTES_MAX, RangeCopy, ReadError, stray};
+use partition_log::{CompactionOffsets, FetchedRange, REPAIR_BYTES_MAX, ReadError, stray};
 use records::batches;
 use tokio::time::timeout;
 
@@ -37,7 +37,7 @@ pub(super) enum SourceError {
     /// The source has only batches saved from a truncation, with offset gaps and unknown compaction
     /// progress. They can replace only the corrupt batches that they match.
     #[error("it has only a `.truncated` file with gaps")]
-    UnknownCompaction(RangeCopy),
+    UnknownCompaction(FetchedRange),
 }
 
 impl SourceError {
@@ -58,23 +58,24 @@ impl SourceError {
 /// - The partition's unserved logs (strays), such as a log that was set aside because another part
 ///   of it is corrupt.
 /// - Records that were saved when an unreadable file forced a truncation.
-pub fn read_copy(
+pub fn read_intact_batches(
     replicas: &Replicas,
     key: ReplicaKey,
     offset: i64,
     bytes_max: usize,
-) -> Result<RangeCopy, ReplicaError> {
+) -> Result<FetchedRange, ReplicaError> {
     let bytes_max = bytes_max.min(REPAIR_BYTES_MAX);
     let from_log = replicas.find(key.0, key.1).and_then(|it| read_log(&it, offset, bytes_max));
     from_log.or_else(|error| {
         let strays = replicas.strays().into_iter();
         let mut strays = strays.filter(|it| (it.topic_id, it.partition) == (Some(key.0), key.1));
         let copy = strays.find_map(|it| {
-            stray::read_copy(&Path::new(&it.log_dir).join(&it.name), offset, bytes_max).ok()?
+            stray::read_range(&Path::new(&it.log_dir).join(&it.name), offset, bytes_max).ok()?
         });
         let copy = copy.or_else(|| {
-            let paths = replicas.hosted(key)?.read_log(|log, _| log.tail_copies_with(offset))?;
-            stray::read_tail_copy(&paths, offset, bytes_max)
+            let paths =
+                replicas.get(key)?.read_log(|log, _| log.truncation_backups_containing(offset))?;
+            stray::read_truncation_backups(&paths, offset, bytes_max)
         });
         copy.inspect(|_| mutants::reach(RecoveryPath::RepairFromStray)).ok_or(error)
     })
@@ -84,18 +85,18 @@ fn read_log(
     partition: &Partition,
     offset: i64,
     bytes_max: usize,
-) -> Result<RangeCopy, ReplicaError> {
+) -> Result<FetchedRange, ReplicaError> {
     let planned = partition.read_log(|log, _| {
         (log.read(offset, bytes_max, log.log_end_offset(), true), log.compaction_offsets())
     });
     let (read, compaction) = planned.ok_or(ReplicaError::NotLeader)?;
-    match read.and_then(partition_log::Read::execute) {
+    match read.and_then(partition_log::PlannedRead::execute) {
         Ok(chunks) if chunks.is_empty() => Err(ReplicaError::OffsetOutOfRange),
-        Ok(chunks) => Ok(RangeCopy { batches: chunks.concat().into(), compaction }),
+        Ok(chunks) => Ok(FetchedRange { batches: chunks.concat().into(), compaction }),
         Err(ReadError::OffsetOutOfRange { .. }) => Err(ReplicaError::OffsetOutOfRange),
         Err(ReadError::Storage(error)) => Err(ReplicaError::Storage(error.to_string())),
         Err(error @ ReadError::Corrupt { offset, .. }) => {
-            partition.suspect(offset);
+            partition.schedule_scan(offset);
             Err(ReplicaError::Corrupt(error.to_string()))
         }
     }
@@ -118,11 +119,11 @@ impl Sources<'_> {
         broker: BrokerId,
         key: ReplicaKey,
         offsets: Range<i64>,
-    ) -> Result<(RangeCopy, bool), SourceError> {
+    ) -> Result<(FetchedRange, bool), SourceError> {
         let (mut collected, mut compaction, mut offset) = (BytesMut::new(), None, offsets.start);
         while offset < offsets.end && collected.len() < REPAIR_BYTES_MAX {
             let part = match broker == self.peer.me {
-                true => read_copy(self.replicas, key, offset, FETCH_BYTES)
+                true => read_intact_batches(self.replicas, key, offset, FETCH_BYTES)
                     .map_err(|error| SourceError::Rejected(error.code())),
                 false => self.fetch(image, broker, key, offset).await,
             };
@@ -146,7 +147,7 @@ impl Sources<'_> {
             offset = header.next_offset();
         }
         let (batches, compaction) = (collected.freeze(), compaction.unwrap_or_default());
-        Ok((RangeCopy { batches, compaction }, offset >= offsets.end))
+        Ok((FetchedRange { batches, compaction }, offset >= offsets.end))
     }
 
     /// Finds and reads the first intact batches in `offsets` on `broker`, whose log is corrupt at
@@ -157,7 +158,7 @@ impl Sources<'_> {
         broker: BrokerId,
         key: ReplicaKey,
         offsets: Range<i64>,
-    ) -> Option<RangeCopy> {
+    ) -> Option<FetchedRange> {
         let (mut corrupt, mut readable, mut copy) = (offsets.start, offsets.end, None);
         while readable - corrupt > 1 {
             let middle = corrupt + (readable - corrupt) / 2;
@@ -179,7 +180,7 @@ impl Sources<'_> {
         broker: BrokerId,
         (topic_id, partition): ReplicaKey,
         fetch_offset: i64,
-    ) -> Result<RangeCopy, SourceError> {
+    ) -> Result<FetchedRange, SourceError> {
         // Remove the connection from the map while it is in use. After an error it is not put back,
         // so this source broker is skipped for the remaining repairs of this round.
         let mut connection = match self.connections.insert(broker, None) {
@@ -217,6 +218,6 @@ impl Sources<'_> {
             purged: compaction_fields::purged_offset(data).unwrap_or(0),
         };
         let batches = data.records.as_ref().map_or(Bytes::new(), |it| it.to_bytes());
-        Ok(RangeCopy { batches, compaction })
+        Ok(FetchedRange { batches, compaction })
     }
 }

@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use config::{Origin, Role, Server};
+use config::{Origin, Role, ServerConfig};
 
 /// A valid broker configuration. Test cases can use line 5 for an extra setting.
 const BROKER: [&str; 5] = [
@@ -24,7 +24,7 @@ const CONTROLLER: [&str; 5] = [
     "",
 ];
 
-struct Mistake {
+struct ErrorCase {
     kind: &'static str,
     role: Role,
     /// The line of the valid file that this case replaces, starting at 1.
@@ -39,7 +39,7 @@ struct Mistake {
 macro_rules! mistakes {
     ($($kind:literal: $role:ident $line:literal $text:literal => $named:literal $reason:literal
         ; $suggestion:literal)*) => {
-        const MISTAKES: &[Mistake] = &[$(Mistake {
+        const MISTAKES: &[ErrorCase] = &[$(ErrorCase {
             kind: $kind,
             role: Role::$role,
             line: $line,
@@ -217,33 +217,33 @@ mistakes! {
 fn errors(role: Role, path: &Path, overrides: &[&str], environment: &[(&str, &str)]) -> String {
     let overrides: Vec<String> = overrides.iter().map(ToString::to_string).collect();
     let environment = environment.iter().map(|(key, value)| (key.to_string(), value.to_string()));
-    Server::load(role, path, &overrides, environment).unwrap_err().to_string()
+    ServerConfig::load(role, path, &overrides, environment).unwrap_err().to_string()
 }
 
 #[test]
-fn files_without_a_mistake_are_accepted_without_a_warning() {
+fn valid_files_are_accepted_without_a_warning() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("server.properties");
     for (role, lines) in [(Role::Broker, BROKER), (Role::Controller, CONTROLLER)] {
         std::fs::write(&path, lines.join("\n")).unwrap();
-        let server = Server::load(role, &path, &[], std::iter::empty()).unwrap();
+        let server = ServerConfig::load(role, &path, &[], std::iter::empty()).unwrap();
         assert_eq!(server.settings.warnings(), [""; 0]);
         assert_eq!(server.listeners.listeners.len(), 1);
     }
 }
 
 #[test]
-fn each_kind_of_mistake_is_refused_with_file_line_reason_and_suggestion() {
+fn each_config_error_reports_file_line_reason_and_suggestion() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("server.properties");
-    for Mistake { kind, role, line, text, named, reason, suggestion } in MISTAKES {
+    for ErrorCase { kind, role, line, text, named, reason, suggestion } in MISTAKES {
         let mut lines = match role {
             Role::Broker => BROKER,
             Role::Controller => CONTROLLER,
         };
         lines[line - 1] = text;
         std::fs::write(&path, lines.join("\n").trim_end()).unwrap();
-        let wrong = Server::load(*role, &path, &[], std::iter::empty());
+        let wrong = ServerConfig::load(*role, &path, &[], std::iter::empty());
         let wrong = wrong.err().unwrap_or_else(|| panic!("{kind} is accepted"));
         let [error] = &wrong.errors[..] else { panic!("{kind} has an echo:\n{wrong}") };
         let file = path.display().to_string().into();
@@ -259,7 +259,7 @@ fn each_kind_of_mistake_is_refused_with_file_line_reason_and_suggestion() {
 }
 
 #[test]
-fn all_mistakes_of_a_file_are_told_at_once_in_its_order() {
+fn all_errors_of_a_file_are_reported_together_in_line_order() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("server.properties");
     let text = "listeners=PLAINTEXT://127.0.0.1,B://:70000\nmin.insync.replicas=two\n\
@@ -288,7 +288,7 @@ fn all_mistakes_of_a_file_are_told_at_once_in_its_order() {
 }
 
 #[test]
-fn a_file_that_is_none_is_named() {
+fn a_missing_or_binary_file_or_a_directory_is_reported() {
     let folder = tempfile::tempdir().unwrap();
     let of = |path: &Path| errors(Role::Broker, path, &[], &[]);
     let directory = of(folder.path());
@@ -307,7 +307,7 @@ fn a_file_that_is_none_is_named() {
 }
 
 #[test]
-fn what_is_odd_but_works_is_a_warning() {
+fn suspicious_but_valid_settings_get_a_warning() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("server.properties");
     for (line, text, expected) in [
@@ -328,7 +328,7 @@ fn what_is_odd_but_works_is_a_warning() {
         let mut lines = BROKER;
         lines[line - 1] = text;
         std::fs::write(&path, lines.join("\n")).unwrap();
-        let server = Server::load(Role::Broker, &path, &[], std::iter::empty()).unwrap();
+        let server = ServerConfig::load(Role::Broker, &path, &[], std::iter::empty()).unwrap();
         let warnings = server.settings.warnings();
         assert_eq!(warnings.len(), 1, "{text}: {warnings:?}");
         assert!(warnings[0].contains(expected), "{text}: {warnings:?}");

@@ -1,6 +1,6 @@
 //! Tests of loading `server.properties`: precedence, error locations and suggested fixes.
 
-use config::{Scope, Settings, Source, Usage, server_keys, setting, topic_keys};
+use config::{Scope, Settings, Source, Support, server_keys, setting, topic_keys};
 
 fn errors(text: &str, overrides: &[&str]) -> String {
     let overrides: Vec<String> = overrides.iter().map(ToString::to_string).collect();
@@ -23,7 +23,7 @@ fn log_directories_are_normalized() {
 }
 
 #[test]
-fn an_override_beats_the_environment_and_that_beats_the_file() {
+fn precedence_is_override_then_environment_then_file() {
     let text = "# ours\nnode.id=1\nlog.dirs=/a, /b\nnum.partitions=2\nmin.insync.replicas=2";
     let environment = [
         ("KAFKA_NUM_PARTITIONS", "3"),
@@ -47,12 +47,12 @@ fn an_override_beats_the_environment_and_that_beats_the_file() {
     assert_eq!(settings.source(setting!("log.retention.hours")), Source::Default);
     assert!(settings.warnings().is_empty(), "{:?}", settings.warnings());
     assert!(settings.get(setting!("janus.self.fencing")));
-    assert_eq!(settings.get(setting!("log.retention.hours").long()), 168);
+    assert_eq!(settings.get(setting!("log.retention.hours").widen_to_i64()), 168);
     assert_eq!(settings.get(setting!("log.cleaner.min.cleanable.ratio").allow_static()), 0.5);
 }
 
 #[test]
-fn a_variable_that_means_a_key_and_names_none_is_reported() {
+fn an_unknown_kafka_cfg_variable_gets_a_warning() {
     let environment = [("KAFKA_CFG_LOG_RETENTON_HOURS", "1"), ("KAFKA_HEAP_OPTS", "-Xmx1G")];
     assert_eq!(
         load("node.id=1", &[], &environment).warnings(),
@@ -134,7 +134,7 @@ fn an_error_caused_by_an_escape_names_the_variable_and_the_remedy() {
 }
 
 #[test]
-fn everything_wrong_is_reported_at_once_with_its_place() {
+fn all_errors_are_reported_together_with_their_locations() {
     let text = "node.id=1\nlistner=PLAINTEXT://:1\n\nlog.segment.bytes=1\nnum.partitions=many";
     assert_eq!(
         errors(text, &["auto.create.topics.enable=perhaps", "nonsense"]),
@@ -151,7 +151,7 @@ fn everything_wrong_is_reported_at_once_with_its_place() {
 }
 
 #[test]
-fn keys_that_do_not_fit_together_are_refused() {
+fn conflicting_keys_are_rejected() {
     for (text, expected) in [
         ("", "server.properties: node.id is not set; set a unique ID for this server"),
         ("node.id=1\nbroker.id=2", "server.properties:2: broker.id is 2, but node.id is 1"),
@@ -180,7 +180,7 @@ fn keys_that_do_not_fit_together_are_refused() {
 }
 
 #[test]
-fn address_maps_say_where_to_reach_whom() {
+fn peer_and_zookeeper_address_maps_are_parsed() {
     let text = "node.id=1\njanus.peer.address.map=2=proxy:1, 101 = [::1]:2\n\
                 janus.zookeeper.address.map=zk1:2181=proxy:3";
     let settings = Settings::from_text(text, "f", &[]).unwrap();
@@ -191,7 +191,7 @@ fn address_maps_say_where_to_reach_whom() {
 }
 
 #[test]
-fn keys_of_kafka_without_effect_warn_once() {
+fn ignored_kafka_keys_get_one_warning_each() {
     let text = "node.id=1\nbackground.threads=8\nzookeeper.sync.time.ms=1\nlistener.name.a.ssl.x=1\n\
                 num.partitions=2\nnum.partitions=2\ninter.broker.protocol.version=3.9";
     let settings = Settings::from_text(text, "f", &[]).unwrap();
@@ -256,12 +256,12 @@ fn quotes_and_comments_are_named_as_the_cause_without_showing_a_password() {
 
 #[test]
 #[should_panic(expected = "key 'no.such.key' is not in the table of keys")]
-fn asking_for_a_key_that_is_not_there_is_a_programmers_error() {
+fn looking_up_an_undefined_key_panics() {
     Settings::default().text_by_name("no.such.key");
 }
 
 #[test]
-fn the_table_is_sound() {
+fn key_definitions_are_unique_and_have_valid_defaults() {
     let mut names = std::collections::BTreeSet::new();
     for key in server_keys() {
         assert!(names.insert(key.name), "{} stands twice", key.name);
@@ -269,7 +269,7 @@ fn the_table_is_sound() {
         if let Some(default) = key.default.filter(|it| !it.is_empty()) {
             assert_eq!(key.validate(default), Ok(()), "{}", key.name);
         }
-        assert!(key.name.starts_with("janus.") <= (key.usage == Usage::Used), "{}", key.name);
+        assert!(key.name.starts_with("janus.") <= (key.usage == Support::Used), "{}", key.name);
     }
     for key in topic_keys() {
         assert_eq!(key.scope, Scope::Topic);

@@ -6,7 +6,7 @@
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA1_OUTPUT_LEN, digest};
 use rustls::pki_types::PrivateKeyDer;
 
-use super::{Certificates, Identity, Problem};
+use super::{Certificates, Identity, StoreError};
 
 pub(super) const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 /// The magic number of JCEKS, which has the layout of JKS but a proprietary key encryption.
@@ -19,38 +19,42 @@ struct Entry<'a> {
     chain: Certificates,
 }
 
-pub(super) fn identity(
+pub(super) fn read_identity(
     bytes: &[u8],
     password: Option<&str>,
     key_password: &str,
-) -> Result<Identity, Problem> {
+) -> Result<Identity, StoreError> {
     if bytes.starts_with(&JCEKS_MAGIC) {
-        return Err(Problem::Jceks);
+        return Err(StoreError::Jceks);
     }
     // Always check a key store's integrity, as Kafka does, with an empty password if none is set.
-    let mut entries = open(bytes, Some(password.unwrap_or_default()))?.into_iter();
+    let mut entries = read_entries(bytes, Some(password.unwrap_or_default()))?.into_iter();
     let (key, chain) = entries
         .find_map(|entry| Some((entry.encrypted_key?, entry.chain)))
-        .ok_or(Problem::NoKey)?;
+        .ok_or(StoreError::NoKey)?;
     let key = jks::keyprotector::decrypt(key, &utf16(key_password), <[u8]>::to_vec)
-        .map_err(|_| Problem::KeyPassword)?;
+        .map_err(|_| StoreError::KeyPassword)?;
     Ok(Identity { key: PrivateKeyDer::Pkcs8(key.into()), chain })
 }
 
-pub(super) fn certificates(bytes: &[u8], password: Option<&str>) -> Result<Certificates, Problem> {
-    Ok(open(bytes, password)?
+pub(super) fn read_certificates(
+    bytes: &[u8],
+    password: Option<&str>,
+) -> Result<Certificates, StoreError> {
+    Ok(read_entries(bytes, password)?
         .into_iter()
         .filter_map(|entry| entry.chain.into_iter().next())
         .collect())
 }
 
-fn open<'a>(bytes: &'a [u8], password: Option<&str>) -> Result<Vec<Entry<'a>>, Problem> {
-    let (body, checksum) = bytes.split_last_chunk::<SHA1_OUTPUT_LEN>().ok_or(Problem::Corrupt)?;
-    let entries = Reader(body).entries().ok_or(Problem::Corrupt)?;
+fn read_entries<'a>(bytes: &'a [u8], password: Option<&str>) -> Result<Vec<Entry<'a>>, StoreError> {
+    let (body, checksum) =
+        bytes.split_last_chunk::<SHA1_OUTPUT_LEN>().ok_or(StoreError::Corrupt)?;
+    let entries = Reader(body).entries().ok_or(StoreError::Corrupt)?;
     if let Some(password) = password {
         let input = [&utf16(password)[..], jks::common::WHITENER_MESSAGE, body].concat();
         if digest(&SHA1_FOR_LEGACY_USE_ONLY, &input).as_ref() != checksum {
-            return Err(Problem::StorePassword);
+            return Err(StoreError::StorePassword);
         }
     }
     Ok(entries)
@@ -65,30 +69,31 @@ struct Reader<'a>(&'a [u8]);
 impl<'a> Reader<'a> {
     fn entries(&mut self) -> Option<Vec<Entry<'a>>> {
         self.take(MAGIC.len())?;
-        self.number(4).filter(|version| *version == 2)?;
-        (0..self.number(4)?).map(|_| self.entry()).collect()
+        self.read_uint(4).filter(|version| *version == 2)?;
+        (0..self.read_uint(4)?).map(|_| self.entry()).collect()
     }
 
     fn entry(&mut self) -> Option<Entry<'a>> {
-        let (tag, _alias, _timestamp) = (self.number(4)?, self.field(2)?, self.take(8)?);
+        let (tag, _alias, _timestamp) =
+            (self.read_uint(4)?, self.length_prefixed(2)?, self.take(8)?);
         let (encrypted_key, count) = match tag {
-            KEY_ENTRY => (Some(self.field(4)?), self.number(4)?),
+            KEY_ENTRY => (Some(self.length_prefixed(4)?), self.read_uint(4)?),
             CERTIFICATE_ENTRY => (None, 1),
             _ => return None,
         };
         let chain = (0..count).map(|_| {
-            let _type = self.field(2)?;
-            Some(self.field(4)?.to_vec().into())
+            let _type = self.length_prefixed(2)?;
+            Some(self.length_prefixed(4)?.to_vec().into())
         });
         Some(Entry { encrypted_key, chain: chain.collect::<Option<_>>()? })
     }
 
-    fn field(&mut self, length_bytes: usize) -> Option<&'a [u8]> {
-        let length = self.number(length_bytes)?;
+    fn length_prefixed(&mut self, length_bytes: usize) -> Option<&'a [u8]> {
+        let length = self.read_uint(length_bytes)?;
         self.take(length)
     }
 
-    fn number(&mut self, bytes: usize) -> Option<usize> {
+    fn read_uint(&mut self, bytes: usize) -> Option<usize> {
         Some(self.take(bytes)?.iter().fold(0, |number, byte| (number << 8) | usize::from(*byte)))
     }
 

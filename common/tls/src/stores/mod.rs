@@ -25,7 +25,7 @@ pub(crate) struct Identity {
 }
 
 /// Why the content of a store cannot be used.
-enum Problem {
+enum StoreError {
     Corrupt,
     StorePassword,
     KeyPassword,
@@ -91,15 +91,17 @@ impl Source {
         let key_password =
             property(properties, "ssl.key.password").or(password).unwrap_or_default();
         let identity = match self.format() {
-            Some(Format::Jks) => jks::identity(&self.bytes, password, key_password),
-            Some(Format::Pkcs12) => pkcs12::identity(&self.bytes, password.unwrap_or_default()),
-            Some(Format::Pem) => pem::identity(&self.bytes, key_password),
-            None => Err(Problem::Corrupt),
+            Some(Format::Jks) => jks::read_identity(&self.bytes, password, key_password),
+            Some(Format::Pkcs12) => {
+                pkcs12::read_identity(&self.bytes, password.unwrap_or_default())
+            }
+            Some(Format::Pem) => pem::read_identity(&self.bytes, key_password),
+            None => Err(StoreError::Corrupt),
         };
         match identity {
             Ok(identity) if !identity.chain.is_empty() => Ok(identity),
-            Ok(_) => Err(self.explain(Problem::NoCertificate, password_key)),
-            Err(problem) => Err(self.explain(problem, password_key)),
+            Ok(_) => Err(self.to_config_error(StoreError::NoCertificate, password_key)),
+            Err(problem) => Err(self.to_config_error(problem, password_key)),
         }
     }
 
@@ -107,15 +109,15 @@ impl Source {
         let password_key = "ssl.truststore.password";
         let password = property(properties, password_key);
         let certificates = match self.format() {
-            Some(Format::Jks) => jks::certificates(&self.bytes, password),
-            Some(Format::Pkcs12) => pkcs12::certificates(&self.bytes, password),
-            Some(Format::Pem) => pem::certificates(&self.bytes),
-            None => Err(Problem::Corrupt),
+            Some(Format::Jks) => jks::read_certificates(&self.bytes, password),
+            Some(Format::Pkcs12) => pkcs12::read_certificates(&self.bytes, password),
+            Some(Format::Pem) => pem::read_certificates(&self.bytes),
+            None => Err(StoreError::Corrupt),
         };
         match certificates {
             Ok(certificates) if !certificates.is_empty() => Ok(certificates),
-            Ok(_) => Err(self.explain(Problem::NoCertificate, password_key)),
-            Err(problem) => Err(self.explain(problem, password_key)),
+            Ok(_) => Err(self.to_config_error(StoreError::NoCertificate, password_key)),
+            Err(problem) => Err(self.to_config_error(problem, password_key)),
         }
     }
 
@@ -129,37 +131,39 @@ impl Source {
         }
     }
 
-    fn explain(&self, problem: Problem, password_key: &'static str) -> Error {
+    fn to_config_error(&self, problem: StoreError, password_key: &'static str) -> Error {
         let (key, reason, suggestion) = match problem {
-            Problem::Corrupt => (
+            StoreError::Corrupt => (
                 self.key,
                 "is not valid PEM, PKCS#12 or JKS",
                 "check it with keytool -list or openssl",
             ),
-            Problem::StorePassword => {
+            StoreError::StorePassword => {
                 (password_key, "has a different password or is corrupt", "set the store's password")
             }
-            Problem::KeyPassword => (
+            StoreError::KeyPassword => (
                 "ssl.key.password",
                 "has a private key that cannot be decrypted",
                 "set the key's password",
             ),
-            Problem::LegacyEncryption => (
+            StoreError::LegacyEncryption => (
                 self.key,
                 "uses an unsupported key encryption",
                 "convert the key with openssl pkcs8 -topk8 -v2 aes256",
             ),
-            Problem::Jceks => (
+            StoreError::Jceks => (
                 self.key,
                 "is a JCEKS key store, which is not supported",
                 "convert it with keytool -importkeystore -deststoretype PKCS12",
             ),
-            Problem::NoKey => (
+            StoreError::NoKey => (
                 self.key,
                 "contains no private key",
                 "provide both the key and its certificate chain",
             ),
-            Problem::NoCertificate => (self.key, "contains no certificate", "add the certificates"),
+            StoreError::NoCertificate => {
+                (self.key, "contains no certificate", "add the certificates")
+            }
         };
         Error::new(key, format!("{} {reason}", self.name), suggestion)
     }

@@ -11,14 +11,18 @@ use tokio::time::sleep;
 
 use super::guard::StoreGuard;
 use crate::quorum::Quorum;
-use crate::watch::Publication;
+use crate::watch::MetadataPublisher;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 /// The extra delay per partition between two comparisons of ZooKeeper with the controller's image.
 /// Each comparison reads all znodes, so a large cluster must do it less often.
 const INTERVAL_PER_PARTITION: Duration = Duration::from_millis(10);
 
-pub(crate) async fn audit(quorum: &dyn Quorum, publication: &Publication, guard: &StoreGuard) -> ! {
+pub(crate) async fn audit(
+    quorum: &dyn Quorum,
+    publication: &MetadataPublisher,
+    guard: &StoreGuard,
+) -> ! {
     let mut waited = Duration::ZERO;
     loop {
         sleep(INTERVAL).await;
@@ -34,7 +38,7 @@ pub(crate) async fn audit(quorum: &dyn Quorum, publication: &Publication, guard:
             && let Ok((position, stored)) = quorum.read().await
             && let Some(served) = publication.current().filter(|it| it.position() == position)
         {
-            guard.set_edited(stored.fingerprint != served.image.fingerprint);
+            guard.set_externally_edited(stored.fingerprint != served.image.fingerprint);
         }
     }
 }

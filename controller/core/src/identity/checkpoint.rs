@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use metadata::Offset;
-use metadata::identity::{Conflict, Mark, StoreState, digest, frame};
+use metadata::identity::{Conflict, SeenMetadata, StoreState, digest, frame};
 
 const FILE: &str = "janus-store-checkpoint";
 
@@ -19,7 +19,7 @@ const FILE: &str = "janus-store-checkpoint";
 pub(super) struct Checkpoint {
     /// A summary of the newest metadata that this controller has seen. `None` until a broker has
     /// connected to the active controller, which confirms that the metadata store is the right one.
-    pub(super) mark: Option<Mark>,
+    pub(super) mark: Option<SeenMetadata>,
     pub(super) rejected: Option<RejectedState>,
 }
 
@@ -63,13 +63,13 @@ impl CheckpointFile {
     }
 
     /// Returns a handle that writes the checkpoint on the calling thread, for simulation tests.
-    pub fn inline(directory: impl Into<PathBuf>) -> Self {
+    pub fn with_inline_writes(directory: impl Into<PathBuf>) -> Self {
         Self { inline: true, ..Self::new(directory) }
     }
 
     /// Returns the controller's directory if it has no checkpoint file. A missing file means that
     /// the controller has never served with this directory.
-    pub(crate) fn unused_directory(&self) -> Option<&Path> {
+    pub(crate) fn directory_if_unused(&self) -> Option<&Path> {
         matches!(self.path().try_exists(), Ok(false)).then_some(&self.directory)
     }
 
@@ -90,7 +90,7 @@ impl CheckpointFile {
                     "Cannot read {}: {error}; relying on other servers to verify the metadata store",
                     self.path().display()
                 );
-                Checkpoint { mark: Some(Mark::default()), rejected: None }
+                Checkpoint { mark: Some(SeenMetadata::default()), rejected: None }
             }
         }
     }
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn a_checkpoint_has_the_same_bytes_in_every_release() {
-        let conflict = ConflictKind::Older.because("detail");
+        let conflict = ConflictKind::Older.with_detail("detail");
         let rejected = RejectedState { generation: 2, offset: 300, digest: 7, conflict };
         let bytes = frame::encode(&Checkpoint { mark: None, rejected: Some(rejected) });
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();

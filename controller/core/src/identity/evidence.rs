@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use metadata::identity::{Conflict, Mark, StoreState, check, digest};
+use metadata::identity::{Conflict, SeenMetadata, StoreState, check, digest};
 
 use super::checkpoint::{Checkpoint, RejectedState};
 
@@ -17,14 +17,14 @@ const REPORTS_MAX: usize = 1024;
 
 /// Another server's report of the newest metadata that it has seen (its mark).
 #[derive(Debug)]
-pub(super) struct Report {
-    pub(super) mark: Mark,
+pub(super) struct SeenMetadataReport {
+    pub(super) mark: SeenMetadata,
     pub(super) is_broker: bool,
     pub(super) received: Instant,
 }
 
-impl Report {
-    pub(super) fn sender(&self, id: i32) -> String {
+impl SeenMetadataReport {
+    pub(super) fn sender_name(&self, id: i32) -> String {
         format!("{} {id}", if self.is_broker { "broker" } else { "controller" })
     }
 }
@@ -32,15 +32,15 @@ impl Report {
 /// Summaries of the newest metadata that this controller and the other servers have seen. A
 /// metadata store is rejected if it is inconsistent with them.
 #[derive(Debug, Default)]
-pub(super) struct Evidence {
+pub(super) struct SeenMetadataReports {
     pub(super) checkpoint: Checkpoint,
     /// The newest metadata that each server has reported seeing, by node id.
-    pub(super) reports: BTreeMap<i32, Report>,
+    pub(super) reports: BTreeMap<i32, SeenMetadataReport>,
 }
 
-impl Evidence {
+impl SeenMetadataReports {
     /// Records the newest metadata that server `id` has seen. `None` means that it has seen none.
-    pub(super) fn record(&mut self, id: i32, report: Option<Report>) {
+    pub(super) fn record(&mut self, id: i32, report: Option<SeenMetadataReport>) {
         self.reports.remove(&id);
         if self.reports.len() < REPORTS_MAX {
             self.reports.extend(report.map(|report| (id, report)));
@@ -53,7 +53,7 @@ impl Evidence {
 
     /// Checks that the metadata just loaded from the store is consistent with the metadata that
     /// this controller and the other servers have seen before.
-    pub(super) fn admit(&mut self, store: StoreState<'_>) -> Result<(), Conflict> {
+    pub(super) fn check_loaded_store(&mut self, store: StoreState<'_>) -> Result<(), Conflict> {
         if let Some(mark) = &self.checkpoint.mark {
             if let Some(rejected) = self.checkpoint.rejected.as_ref().filter(|it| it.matches(store))
             {
@@ -63,18 +63,19 @@ impl Evidence {
                 // Ignore that this controller's checkpoint comes from a different metadata store,
                 // because most brokers' metadata matches the current store. This controller must
                 // have been started with the wrong disk.
-                Err(conflict) if conflict.kind.is_unrelated() && self.is_confirmed(store) => {}
+                Err(conflict)
+                    if conflict.kind.is_unrelated() && self.is_confirmed_by_majority(store) => {}
                 result => result?,
             }
         }
-        self.review(store, 0, |mark| check(mark, store))?;
+        self.check_against_reports(store, 0, |mark| check(mark, store))?;
         self.checkpoint.rejected = None;
         Ok(())
     }
 
     /// Whether the metadata store has topics, and is consistent with the metadata that a majority
     /// of its registered brokers have seen.
-    fn is_confirmed(&self, store: StoreState<'_>) -> bool {
+    fn is_confirmed_by_majority(&self, store: StoreState<'_>) -> bool {
         let reports = store.image.brokers.keys().filter_map(|id| self.reports.get(id));
         let accepting = reports.filter(|report| check(&report.mark, store).is_ok()).count();
         !store.image.topics.is_empty() && accepting * 2 > store.image.brokers.len()
@@ -87,11 +88,11 @@ impl Evidence {
     /// that server has since stopped. A server whose metadata came from a different store may just
     /// have the wrong disk. Such servers cause a rejection only if they outnumber this store's
     /// brokers, or if this store has no topics.
-    pub(super) fn review(
+    pub(super) fn check_against_reports(
         &mut self,
         store: StoreState<'_>,
         connected: usize,
-        check: impl Fn(&Mark) -> Result<(), Conflict>,
+        check: impl Fn(&SeenMetadata) -> Result<(), Conflict>,
     ) -> Result<(), Conflict> {
         let (mut accepting, mut unrelated) = (0, Vec::new());
         for (id, report) in &self.reports {
@@ -99,12 +100,13 @@ impl Evidence {
                 accepting += usize::from(report.is_broker);
                 continue;
             };
-            let conflict = kind.because(format!("{detail} (reported by {})", report.sender(*id)));
+            let conflict =
+                kind.with_detail(format!("{detail} (reported by {})", report.sender_name(*id)));
             if kind.is_unrelated() {
                 unrelated.push(conflict);
                 continue;
             }
-            let rejected = (!may_be_contained(&report.mark, store))
+            let rejected = (!may_be_false_conflict(&report.mark, store))
                 .then(|| RejectedState::new(store, conflict.clone()));
             self.checkpoint = Checkpoint { mark: Some(report.mark.clone()), rejected };
             return Err(conflict);
@@ -121,7 +123,7 @@ impl Evidence {
 /// Whether a mismatch between the store and `mark` (a summary of the newest metadata that a server
 /// has seen) may be a false alarm. The server may just have seen a newer controller epoch, because
 /// this controller has lost its leadership.
-fn may_be_contained(mark: &Mark, store: StoreState<'_>) -> bool {
+fn may_be_false_conflict(mark: &SeenMetadata, store: StoreState<'_>) -> bool {
     let was_loaded = store.start.is_some_and(|start| mark.position.offset < start.offset);
     mark.position.epoch > store.position.epoch && (was_loaded || mark.digest == digest(store.image))
 }
@@ -141,13 +143,16 @@ mod tests {
         ]);
         (1..=3).for_each(|id| image.apply(&Record::Broker(broker(id, 1))));
         let store = StoreState::new(Position::default(), &image);
-        let mut evidence = Evidence::default();
-        evidence.checkpoint.mark = Some(Mark::of_logs(Vec::new(), [Uuid::from_u128(2)]));
+        let mut evidence = SeenMetadataReports::default();
+        evidence.checkpoint.mark = Some(SeenMetadata::from_logs(Vec::new(), [Uuid::from_u128(2)]));
         for id in 1..=2 {
-            assert!(evidence.admit(store).is_err());
-            let mark = Mark::of(store.position, &image);
-            evidence.record(id, Some(Report { mark, is_broker: true, received: Instant::now() }));
+            assert!(evidence.check_loaded_store(store).is_err());
+            let mark = SeenMetadata::of(store.position, &image);
+            evidence.record(
+                id,
+                Some(SeenMetadataReport { mark, is_broker: true, received: Instant::now() }),
+            );
         }
-        assert_eq!(evidence.admit(store), Ok(()));
+        assert_eq!(evidence.check_loaded_store(store), Ok(()));
     }
 }

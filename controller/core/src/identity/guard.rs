@@ -8,12 +8,12 @@ use tokio::time::Instant;
 use tracing::{error, info, warn};
 
 use grpc::{DescribeQuorumReply, DescribeQuorumRequest, StoreConflict};
-use metadata::identity::{Conflict, Mark, StoreState, check, digest, frame};
+use metadata::identity::{Conflict, SeenMetadata, StoreState, check, digest, frame};
 use metadata::{Broker, Record, TermStart, codec};
 
 use super::checkpoint::Checkpoint;
-use super::evidence::{Evidence, Report};
-use crate::watch::{Connections, Publication, Snapshot};
+use super::evidence::{SeenMetadataReport, SeenMetadataReports};
+use crate::watch::{Connections, MetadataPublisher, Snapshot};
 
 const EDITED: &str = "metadata store was edited by another ZooKeeper client and will be rejected at the next \
     controller election; `janus metadata verify` shows the changes to undo";
@@ -21,7 +21,7 @@ const EDITED: &str = "metadata store was edited by another ZooKeeper client and 
 /// Decides whether this controller may serve metadata from its store.
 #[derive(Debug)]
 pub struct StoreGuard {
-    publication: Arc<Publication>,
+    publication: Arc<MetadataPublisher>,
     connections: Connections,
     state: Mutex<State>,
     disputed: Notify,
@@ -29,7 +29,7 @@ pub struct StoreGuard {
 
 #[derive(Debug, Default)]
 struct State {
-    evidence: Evidence,
+    evidence: SeenMetadataReports,
     /// Identifies this controller's latest term as leader, and the metadata offset where it began.
     start: Option<TermStart>,
     conflict: Option<StoreConflict>,
@@ -39,16 +39,20 @@ struct State {
 }
 
 impl StoreGuard {
-    pub fn new(publication: Arc<Publication>, connections: Connections) -> Self {
+    pub fn new(publication: Arc<MetadataPublisher>, connections: Connections) -> Self {
         Self { publication, connections, state: Mutex::default(), disputed: Notify::new() }
     }
 
     /// Checks that the metadata just loaded from the store is consistent with what the servers have
     /// seen. A new leader calls this before it publishes or writes anything.
-    pub(crate) fn admit(&self, loaded: &Snapshot, start: TermStart) -> Result<(), Conflict> {
+    pub(crate) fn check_loaded_store(
+        &self,
+        loaded: &Snapshot,
+        start: TermStart,
+    ) -> Result<(), Conflict> {
         let mut state = self.lock();
         (state.start, state.edited) = (Some(start), false);
-        state.evidence.admit(store_state(loaded, Some(start)))?;
+        state.evidence.check_loaded_store(store_state(loaded, Some(start)))?;
         drop(state);
         self.set_conflict(None);
         Ok(())
@@ -56,18 +60,22 @@ impl StoreGuard {
 
     /// Returns when a server reports having seen metadata that conflicts with what this controller
     /// has published.
-    pub(crate) async fn disputed(&self) {
+    pub(crate) async fn wait_for_conflict_report(&self) {
         self.disputed.notified().await;
     }
 
     /// Checks the committed metadata again after a server reported having seen conflicting
     /// metadata. On an error, this controller must stop being active. Call this only while no
     /// commit is in flight.
-    pub(crate) fn review(&self, committed: &Snapshot) -> Result<(), Conflict> {
+    pub(crate) fn recheck_store(&self, committed: &Snapshot) -> Result<(), Conflict> {
         let mut state = self.lock();
         let start = state.start;
-        let check = |mark: &Mark| self.check(mark, committed, start);
-        state.evidence.review(store_state(committed, start), self.connections.count(), check)
+        let check = |mark: &SeenMetadata| self.check(mark, committed, start);
+        state.evidence.check_against_reports(
+            store_state(committed, start),
+            self.connections.count(),
+            check,
+        )
     }
 
     /// Updates this controller's checkpoint (its summary of the newest metadata seen) to the
@@ -75,17 +83,17 @@ impl StoreGuard {
     ///
     /// The first update waits until a broker has connected. Otherwise a first start with a wrong
     /// ZooKeeper chroot would make this controller reject the correct chroot later.
-    pub(crate) fn advance(&self) {
+    pub(crate) fn advance_checkpoint(&self) {
         let Some(current) = self.publication.current() else { return };
         let mut state = self.lock();
         let Checkpoint { mark, rejected } = &mut state.evidence.checkpoint;
         if rejected.is_none() && (mark.is_some() || self.connections.count() > 0) {
-            *mark = Some(Mark::of(current.position(), &current.image));
+            *mark = Some(SeenMetadata::of(current.position(), &current.image));
         }
     }
 
     /// Reports to operators and other servers that this controller refuses to use the store.
-    pub(crate) fn halt(&self, conflict: &Conflict) {
+    pub(crate) fn report_rejected_store(&self, conflict: &Conflict) {
         self.set_conflict(Some(StoreConflict { message: conflict.to_string(), halted: true }));
     }
 
@@ -104,16 +112,20 @@ impl StoreGuard {
     /// has seen, against this controller's metadata. Adds the result to `reply`, and keeps the
     /// summary for later checks. On a conflict, `reply` names no active controller, so that the
     /// sender does not register.
-    pub(crate) fn respond(&self, request: &DescribeQuorumRequest, reply: &mut DescribeQuorumReply) {
+    pub(crate) fn check_reported_metadata(
+        &self,
+        request: &DescribeQuorumRequest,
+        reply: &mut DescribeQuorumReply,
+    ) {
         let is_standby = request.report.is_some() && !request.seeks_active;
         if is_standby {
-            self.advance();
+            self.advance_checkpoint();
         }
         let mut state = self.lock();
         if let Some(sent) = &request.report {
             let (is_broker, received) = (request.seeks_active, Instant::now());
             let mark = frame::decode(&sent.mark).ok();
-            let report = mark.map(|(mark, _)| Report { mark, is_broker, received });
+            let report = mark.map(|(mark, _)| SeenMetadataReport { mark, is_broker, received });
             state.evidence.record(sent.node_id, report);
         }
         if is_standby {
@@ -126,13 +138,15 @@ impl StoreGuard {
             }
             return;
         };
-        let conflict = |report: &Report| self.check(&report.mark, &current, state.start).err();
+        let conflict =
+            |report: &SeenMetadataReport| self.check(&report.mark, &current, state.start).err();
         let reports = &state.evidence.reports;
         let Some(sent) = &request.report else {
             reply.store_conflict =
                 state.edited.then(|| StoreConflict { message: EDITED.into(), halted: false });
             let rejecting = reports.iter().filter(|(_, report)| conflict(report).is_some());
-            reply.store_rejected_by = rejecting.map(|(id, report)| report.sender(*id)).collect();
+            reply.store_rejected_by =
+                rejecting.map(|(id, report)| report.sender_name(*id)).collect();
             return;
         };
         if let Some(conflict) = reports.get(&sent.node_id).and_then(conflict) {
@@ -162,7 +176,7 @@ impl StoreGuard {
         state.conflict = conflict;
     }
 
-    pub(super) fn set_edited(&self, edited: bool) {
+    pub(super) fn set_externally_edited(&self, edited: bool) {
         if !std::mem::replace(&mut self.lock().edited, edited) && edited {
             warn!("The {EDITED}");
         }
@@ -176,7 +190,12 @@ impl StoreGuard {
         self.lock().evidence.checkpoint = checkpoint;
     }
 
-    fn check(&self, mark: &Mark, now: &Snapshot, start: Option<TermStart>) -> Result<(), Conflict> {
+    fn check(
+        &self,
+        mark: &SeenMetadata,
+        now: &Snapshot,
+        start: Option<TermStart>,
+    ) -> Result<(), Conflict> {
         let then = self.publication.find(mark.position.epoch.generation, mark.position.offset);
         let in_term = |it: &Snapshot| {
             start.is_some_and(|start| it.epoch == start.epoch && it.offset >= start.offset)

@@ -12,7 +12,7 @@ use tracing::{debug, warn};
 
 use grpc::client::ControllerClient;
 use grpc::{DescribeQuorumReply, DescribeQuorumRequest, StoreReport};
-use metadata::identity::{ConflictKind, Mark, StoreState, check, digest, frame};
+use metadata::identity::{ConflictKind, SeenMetadata, StoreState, check, digest, frame};
 use metadata::{ClusterImage, ControllerId, MetadataStore, codec};
 
 use super::checkpoint::{Checkpoint, CheckpointFile};
@@ -24,7 +24,7 @@ use crate::switch::StoreMultiplexer;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a standby waits for a leader to check its [`Mark`] (a summary of the metadata that it
+/// How long a standby waits for a leader to check its [`SeenMetadata`] (a summary of the metadata that it
 /// has seen) before it sends the mark to all voters.
 const UNCHECKED_MAX: Duration = Duration::from_secs(2);
 
@@ -60,7 +60,7 @@ impl Monitor {
 
     /// Periodically updates and saves this controller's summary of the newest metadata that it has
     /// seen. Using a timer keeps that disk write off the commit path.
-    pub(crate) async fn maintain(&self) -> ! {
+    pub(crate) async fn checkpoint_periodically(&self) -> ! {
         let leadership = self.multiplexer.leadership();
         let mut generation = self.multiplexer.hint().generation;
         loop {
@@ -81,13 +81,13 @@ impl Monitor {
             // an exception: the leader reports those.
             let unopened = self.multiplexer.conflict().filter(|it| it.kind != ConflictKind::Edited);
             if let Some(conflict) = unopened.filter(|_| leadership.borrow().leader.is_none()) {
-                self.guard.halt(&conflict);
+                self.guard.report_rejected_store(&conflict);
             }
             // Report here if this voter's raft log has diverged from the leader's. The leader
             // cannot report it, because it never becomes the active controller if most voters
             // reject its log.
             if let Some(conflict) = self.multiplexer.divergence() {
-                self.guard.halt(&conflict);
+                self.guard.report_rejected_store(&conflict);
             }
             self.persist().await;
         }
@@ -97,7 +97,7 @@ impl Monitor {
     /// changed.
     pub(crate) async fn persist(&self) {
         let mut written = self.written.lock().await;
-        self.guard.advance();
+        self.guard.advance_checkpoint();
         let checkpoint = self.guard.checkpoint();
         let Some(file) = self.file.as_ref().filter(|_| written.as_ref() != Some(&checkpoint))
         else {
@@ -133,7 +133,7 @@ impl Monitor {
         }
     }
 
-    /// Sends this controller's summary of the metadata that it has seen ([`Mark`]) to all voters
+    /// Sends this controller's summary of the metadata that it has seen ([`SeenMetadata`]) to all voters
     /// while no leader is checking it. This reaches a leader that is unknown to this controller,
     /// such as one restored from a backup that does not list this controller as a voter.
     pub(crate) async fn report_to_voters(&self, peers: &Peers) -> ! {
@@ -146,9 +146,9 @@ impl Monitor {
             }
             // Send every peer the summary of the metadata that this controller has seen. Ignore the
             // responses, because they may describe a different metadata store.
-            let reports = peers.others().into_iter().map(|id| async move {
+            let reports = peers.other_voters().into_iter().map(|id| async move {
                 if let Ok(mut client) = peers.connect(id).await {
-                    self.report(&mut client, peers).await;
+                    self.send_report(&mut client, peers).await;
                 }
             });
             join_all(reports).await;
@@ -159,8 +159,8 @@ impl Monitor {
     async fn poll(&self, leader: ControllerId, peers: &Peers, ports: &BrokerPorts) {
         match peers.connect(leader).await {
             Ok(mut client) => {
-                while let Some(reply) = self.report(&mut client, peers).await {
-                    self.learn(reply, ports).await;
+                while let Some(reply) = self.send_report(&mut client, peers).await {
+                    self.handle_leader_response(reply, ports).await;
                     sleep(INTERVAL).await;
                 }
             }
@@ -169,7 +169,7 @@ impl Monitor {
         sleep(INTERVAL).await;
     }
 
-    async fn report(
+    async fn send_report(
         &self,
         client: &mut ControllerClient,
         peers: &Peers,
@@ -184,7 +184,7 @@ impl Monitor {
         Some(reply.ok()?.ok()?.into_inner())
     }
 
-    async fn learn(&self, reply: DescribeQuorumReply, ports: &BrokerPorts) {
+    async fn handle_leader_response(&self, reply: DescribeQuorumReply, ports: &BrokerPorts) {
         let accepted = reply.active_id == reply.answered_by;
         if !accepted && reply.store_conflict.is_none() {
             return;
@@ -195,7 +195,7 @@ impl Monitor {
             // conflict in this controller's metadata summary, the summary may predate the
             // divergence. Rebuild it for the next poll.
             if accepted && let Ok((position, image)) = self.multiplexer.read().await {
-                let mark = Some(Mark::of(position, &image));
+                let mark = Some(SeenMetadata::of(position, &image));
                 self.guard.set_checkpoint(Checkpoint { mark, ..self.guard.checkpoint() });
             }
             return;
@@ -205,7 +205,8 @@ impl Monitor {
             && theirs.mark.is_some()
             && (accepted || theirs.rejected.is_some())
         {
-            let own = theirs.mark.as_ref().filter(|_| accepted).and_then(|it| self.diverged(it));
+            let own =
+                theirs.mark.as_ref().filter(|_| accepted).and_then(|it| self.detect_divergence(it));
             self.guard.set_checkpoint(Checkpoint { mark: own.or(theirs.mark), ..theirs });
         }
         if let Ok(brokers) = codec::decode_records(&reply.brokers) {
@@ -216,8 +217,8 @@ impl Monitor {
     /// Detects that this controller's metadata differs from the leader's at the same epoch and
     /// offset, and then returns a summary of its own metadata. Raft cannot detect this, because it
     /// compares only terms and indexes, which voters restored from backups can reuse.
-    fn diverged(&self, leader: &Mark) -> Option<Mark> {
-        let store = self.multiplexer.home().quorum.store();
+    fn detect_divergence(&self, leader: &SeenMetadata) -> Option<SeenMetadata> {
+        let store = self.multiplexer.current_store().quorum.store();
         let epoch = store.leadership().borrow().epoch;
         let position = leader.position;
         let (_, image) =
@@ -226,6 +227,6 @@ impl Monitor {
             return None;
         }
         let conflict = check(leader, StoreState::new(position, &image)).err()?;
-        (!conflict.kind.is_unrelated()).then(|| Mark::of(position, &image))
+        (!conflict.kind.is_unrelated()).then(|| SeenMetadata::of(position, &image))
     }
 }

@@ -15,15 +15,15 @@ use tokio::time::Instant;
 const COPIES_MAX: usize = 4096;
 
 #[derive(Debug, Default)]
-pub(crate) struct Collection {
-    round: Mutex<Option<Round>>,
-    reports: Mutex<Reports>,
+pub(crate) struct RecoveryCollector {
+    round: Mutex<Option<CollectionRound>>,
+    reports: Mutex<ReceivedLogReports>,
     /// How long elections wait for brokers that are down (`janus.unclean.recovery.timeout.ms`).
     timeout: Duration,
 }
 
 #[derive(Debug, Default)]
-struct Reports {
+struct ReceivedLogReports {
     epoch: ControllerEpoch,
     latest: LogReports,
     /// When each broker first reported the state of its partition logs since it last started.
@@ -35,32 +35,32 @@ struct Reports {
 
 /// One request to all brokers to send their copies of the metadata.
 #[derive(Debug)]
-struct Round {
+struct CollectionRound {
     id: u64,
     until: Instant,
     copies: BTreeMap<(BrokerId, Origin), ImageCopy>,
 }
 
-impl Collection {
+impl RecoveryCollector {
     pub(crate) fn new(timeout: Duration) -> Self {
         Self { timeout, ..Self::default() }
     }
 
     /// Starts a round of collecting the brokers' copies of the metadata, or extends the open one.
-    pub(super) fn open(&self, id: u64, duration: Duration) {
+    pub(super) fn open_round(&self, id: u64, duration: Duration) {
         let mut round = self.round();
         let copies = round.take().filter(|it| it.id == id).map(|it| it.copies).unwrap_or_default();
-        *round = Some(Round { id, until: Instant::now() + duration, copies });
+        *round = Some(CollectionRound { id, until: Instant::now() + duration, copies });
     }
 
     /// The id of the current attempt to collect the brokers' metadata for a recovery, if any.
-    pub(super) fn id(&self) -> Option<u64> {
+    pub(super) fn round_id(&self) -> Option<u64> {
         self.round().as_ref().map(|it| it.id)
     }
 
     /// Stores a broker's copy of the metadata for a recovery. Returns false if no collection is in
     /// progress, or if `COPIES_MAX` copies are already stored.
-    pub(super) fn add(&self, mut copy: ImageCopy) -> bool {
+    pub(super) fn add_copy(&self, mut copy: ImageCopy) -> bool {
         let mut round = self.round();
         let Some(round) = round.as_mut().filter(|it| it.copies.len() < COPIES_MAX) else {
             return false;
@@ -76,7 +76,7 @@ impl Collection {
 
     /// Records a broker's report of its partition logs. Returns the latest report of every broker
     /// in this controller epoch.
-    pub(super) fn report(
+    pub(super) fn record_log_report(
         &self,
         epoch: ControllerEpoch,
         broker: BrokerId,
@@ -84,7 +84,7 @@ impl Collection {
     ) -> LogReports {
         let mut reports = self.reports();
         if reports.epoch != epoch {
-            *reports = Reports { epoch, ..Reports::default() };
+            *reports = ReceivedLogReports { epoch, ..ReceivedLogReports::default() };
         }
         reports.logged_missing.remove(&broker);
         let broker_epoch = report.broker_epoch;
@@ -103,19 +103,19 @@ impl Collection {
 
     /// Records that a warning is logged about this broker's missing partition log report. Returns
     /// false if that warning was already logged since the broker's last report.
-    pub(super) fn note_missing(&self, broker: BrokerId) -> bool {
+    pub(super) fn mark_missing_report_logged(&self, broker: BrokerId) -> bool {
         self.reports().logged_missing.insert(broker)
     }
 
     pub(super) fn clear_reports(&self) {
-        *self.reports() = Reports::default();
+        *self.reports() = ReceivedLogReports::default();
     }
 
-    fn reports(&self) -> MutexGuard<'_, Reports> {
+    fn reports(&self) -> MutexGuard<'_, ReceivedLogReports> {
         locks::lock(&self.reports)
     }
 
-    fn round(&self) -> MutexGuard<'_, Option<Round>> {
+    fn round(&self) -> MutexGuard<'_, Option<CollectionRound>> {
         let mut round = locks::lock(&self.round);
         round.take_if(|it| it.until < Instant::now());
         round

@@ -31,21 +31,21 @@ use grpc::{
 use metadata::features::JANUS_VERSION;
 use metadata::{BrokerId, ClusterImage, Command, ControlError, ControllerId, Leadership, Offset};
 
-pub(crate) use collection::Collection;
+pub(crate) use collection::RecoveryCollector;
 
 use crate::access::AccessControl;
 use crate::batch::{Request as Queued, RequestResult};
 use crate::epoch;
-use crate::features::{self, Builds};
-use crate::healing::Healing;
+use crate::features::{self, ServerBuilds};
+use crate::healing::SharedHealer;
 use crate::heartbeat::Heartbeats;
 use crate::identity::StoreGuard;
-use crate::liveness::{Beat, HeartbeatAction};
+use crate::liveness::{Heartbeat, HeartbeatAction};
 use crate::peers::Peers;
 use crate::quorum::{Quorum, QuorumChange, QuorumState};
 use crate::rejected_brokers::RejectedBrokers;
 use crate::switch::StoreMultiplexer;
-use crate::watch::{Connections, Publication};
+use crate::watch::{Connections, MetadataPublisher};
 
 /// The controller's gRPC service. Its fields are either immutable or shared with the active
 /// controller's event loop.
@@ -62,16 +62,16 @@ pub struct ControllerService {
     pub leadership: watch::Receiver<Leadership>,
     pub multiplexer: StoreMultiplexer,
     pub(crate) peers: Peers,
-    pub publication: Arc<Publication>,
+    pub publication: Arc<MetadataPublisher>,
     pub heartbeats: Arc<Heartbeats>,
-    pub healing: Arc<Healing>,
+    pub healing: Arc<SharedHealer>,
     pub live: watch::Receiver<BTreeSet<BrokerId>>,
     pub connections: Connections,
-    pub(crate) builds: Builds,
+    pub(crate) builds: ServerBuilds,
     pub store_guard: Arc<StoreGuard>,
     pub broker_lookups: BrokerLookups,
     pub(crate) rejected_brokers: RejectedBrokers,
-    pub(crate) collection: Collection,
+    pub(crate) collection: RecoveryCollector,
     pub(crate) access: AccessControl,
     pub(crate) settings: Vec<grpc::Setting>,
     /// The log end position of the Apache Kafka (KRaft) metadata that `janus adopt prepare` saved
@@ -92,7 +92,7 @@ impl BrokerLookups {
         Self { remembered_for, at: Mutex::default() }
     }
 
-    fn note(&self) {
+    fn record(&self) {
         *self.lock() = Some(Instant::now());
     }
 
@@ -123,7 +123,7 @@ impl ControllerService {
         )))
     }
 
-    pub(crate) async fn decide(
+    pub(crate) async fn submit_and_wait(
         &self,
         queue: &mpsc::Sender<Queued>,
         commands: Vec<Command>,
@@ -134,7 +134,7 @@ impl ControllerService {
 
     /// Rejects a new voter whose build could not apply the records in the metadata log.
     async fn check_voter(&self, id: ControllerId, endpoint: &str) -> Result<(), Status> {
-        let build = self.builds.of_controller(id, endpoint).await;
+        let build = self.builds.fetch_controller_build(id, endpoint).await;
         let finalized = self.publication.current().map(|it| it.image.level());
         match build.zip(finalized) {
             Some((build, finalized)) if build.max_level < finalized => {
@@ -156,7 +156,7 @@ impl ControllerService {
         let now_ms = crate::term::unix_ms();
         let timestamp = |age_ms: u64| now_ms.saturating_sub_unsigned(age_ms);
         let end = |applied: Offset| if applied < published { applied } else { committed };
-        Vec::from_iter(self.heartbeats.progress().into_iter().map(|it| grpc::QuorumMember {
+        Vec::from_iter(self.heartbeats.broker_progress().into_iter().map(|it| grpc::QuorumMember {
             id: it.id,
             log_end_offset: it.applied.map_or(-1, |it| end(it).cast_signed()),
             last_fetch_timestamp_ms: timestamp(it.heartbeat_age_ms),
@@ -232,7 +232,7 @@ impl grpc::controller_server::Controller for ControllerService {
         let request = request.into_inner();
         self.check_cluster(&request.cluster_id)?;
         self.rejected_brokers.record_heartbeat(request.broker_id, Instant::now());
-        Ok(Response::new(self.beat(request).await.unwrap_or_else(|| HeartbeatReply {
+        Ok(Response::new(self.handle_heartbeat(request).await.unwrap_or_else(|| HeartbeatReply {
             not_active: Some(self.not_active()),
             ..Default::default()
         })))
@@ -269,7 +269,11 @@ impl grpc::controller_server::Controller for ControllerService {
             // If the receiver is a broker, end the stream at once, so that it looks for the next
             // active controller. Otherwise the receiver is copying the metadata for a mode switch,
             // so wait to tell it whether the switch was committed.
-            let left = if is_broker { None } else { multiplexer.progress().left().await };
+            let left = if is_broker {
+                None
+            } else {
+                multiplexer.progress().committed_switch_record().await
+            };
             // After a mode switch, send the hash of the final metadata, so that the leader of the
             // new store can verify what it has copied.
             let last = left.as_ref().and_then(|_| publication.newest());
@@ -293,7 +297,7 @@ impl grpc::controller_server::Controller for ControllerService {
             self.check_cluster(cluster_id)?;
         }
         if seeks_active {
-            self.broker_lookups.note();
+            self.broker_lookups.record();
         }
         let Leadership { epoch, leader } = *self.leadership.borrow();
         // An elected controller cannot serve brokers until it has loaded the metadata.
@@ -327,11 +331,11 @@ impl grpc::controller_server::Controller for ControllerService {
                 .map(|it| grpc::KraftLogEnd { epoch: it.epoch, offset: it.offset }),
             rejected_brokers: self.rejected_brokers.describe(Instant::now()),
             sought_by_brokers: self.broker_lookups.is_recent(),
-            collection: self.collection.id(),
-            collects_beyond: self.collection.id().map(|_| Default::default()),
+            collection: self.collection.round_id(),
+            collects_beyond: self.collection.round_id().map(|_| Default::default()),
             ..Default::default()
         };
-        self.store_guard.respond(&request, &mut reply);
+        self.store_guard.check_reported_metadata(&request, &mut reply);
         Ok(Response::new(reply))
     }
 
@@ -382,7 +386,7 @@ impl grpc::controller_server::Controller for ControllerService {
             None => return Err(Status::invalid_argument("the request specifies no change")),
         };
         info!("Received a request to change the quorum: {wanted:?}");
-        self.multiplexer.change(wanted).await?;
+        self.multiplexer.change_voters(wanted).await?;
         Ok(Response::new(ChangeQuorumReply { not_active: None }))
     }
 
@@ -424,7 +428,7 @@ impl grpc::controller_server::Controller for ControllerService {
         Ok(Response::new(self.confirm_copy_reply(request)?))
     }
 
-    type ReadMetadataStream = recovery::Copies;
+    type ReadMetadataStream = recovery::CopyStream;
 
     async fn read_metadata(
         &self,
@@ -433,10 +437,10 @@ impl grpc::controller_server::Controller for ControllerService {
         self.access.require_role(&request, "ReadMetadata", &[Role::Tool])?;
         let request = request.into_inner();
         self.check_cluster(&request.cluster_id)?;
-        Ok(Response::new(self.copies(&request).await))
+        Ok(Response::new(self.read_all_copies(&request).await))
     }
 
-    type CollectCopiesStream = recovery::Copies;
+    type CollectCopiesStream = recovery::CopyStream;
 
     async fn collect_copies(
         &self,
@@ -445,7 +449,7 @@ impl grpc::controller_server::Controller for ControllerService {
         self.access.require_role(&request, "CollectCopies", &[Role::Tool])?;
         let request = request.into_inner();
         self.check_cluster(&request.cluster_id)?;
-        Ok(Response::new(self.collected(&request)))
+        Ok(Response::new(self.collected_copies(&request)))
     }
 
     async fn report_logs(
@@ -453,7 +457,7 @@ impl grpc::controller_server::Controller for ControllerService {
         request: Request<Streaming<MetadataCopy>>,
     ) -> Result<Response<OfferMetadataReply>, Status> {
         self.access.require_role(&request, "ReportLogs", &[Role::Broker])?;
-        self.take_log_report(request).await?;
+        self.accept_log_report(request).await?;
         Ok(Response::new(OfferMetadataReply {}))
     }
 
@@ -476,7 +480,7 @@ impl grpc::controller_server::Controller for ControllerService {
         self.access.require_role(&request, "ReportUsage", &[Role::Broker])?;
         check_peer(&request, request.get_ref().broker_id)?;
         self.check_cluster(&request.get_ref().cluster_id)?;
-        self.healing.report(request.into_inner());
+        self.healing.record_usage(request.into_inner());
         Ok(Response::new(grpc::ReportUsageReply {}))
     }
 
@@ -485,7 +489,7 @@ impl grpc::controller_server::Controller for ControllerService {
         request: Request<Streaming<MetadataCopy>>,
     ) -> Result<Response<OfferMetadataReply>, Status> {
         self.access.require_role(&request, "OfferMetadata", &[Role::Broker])?;
-        self.take_offer(request).await?;
+        self.accept_broker_copy(request).await?;
         Ok(Response::new(OfferMetadataReply {}))
     }
 
@@ -503,21 +507,21 @@ impl grpc::controller_server::Controller for ControllerService {
         request: Request<Streaming<FoundQuorumRequest>>,
     ) -> Result<Response<FoundQuorumReply>, Status> {
         self.access.require_role(&request, "FoundQuorum", &[Role::Tool])?;
-        self.found(request).await?;
+        self.bootstrap_recovered_quorum(request).await?;
         Ok(Response::new(FoundQuorumReply {}))
     }
 }
 
 impl ControllerService {
     /// Handles a heartbeat. Returns `None` if this controller is not active.
-    async fn beat(&self, request: HeartbeatRequest) -> Option<HeartbeatReply> {
+    async fn handle_heartbeat(&self, request: HeartbeatRequest) -> Option<HeartbeatReply> {
         let (id, epoch) = (request.broker_id, request.broker_epoch);
         let published = self.publication.current()?;
         if published.image.brokers.get(&id).is_none_or(|broker| broker.epoch != epoch) {
             return Some(HeartbeatReply { stale_broker_epoch: true, ..Default::default() });
         }
         let is_current = epoch::from_wire(request.image_epoch) == Some(published.epoch);
-        let beat = Beat {
+        let beat = Heartbeat {
             id,
             broker_epoch: epoch,
             applied: is_current.then_some(request.image_offset),
@@ -526,14 +530,14 @@ impl ControllerService {
             read_only: request.read_only,
         };
         recorder::record(Event::Heartbeat { broker: id });
-        if let Some(revival) = self.heartbeats.beat(&beat, published.offset) {
+        if let Some(revival) = self.heartbeats.record_heartbeat(&beat, published.offset) {
             // The broker's session had expired, so a pending commit may be about to fence it. Wait
             // for pending commits before responding, because the response renews the broker's lease
             // and must carry a metadata offset that includes any fencing.
-            self.decide(&self.urgent, Vec::new()).await.ok()?;
-            self.heartbeats.decided(id, revival);
+            self.submit_and_wait(&self.urgent, Vec::new()).await.ok()?;
+            self.heartbeats.release_held_responses(id, revival);
         }
-        let action = self.heartbeats.action(&beat, &published.image, &self.live.borrow());
+        let action = self.heartbeats.required_action(&beat, &published.image, &self.live.borrow());
         match action {
             HeartbeatAction::Nothing => {}
             HeartbeatAction::Unfence => {
@@ -546,15 +550,15 @@ impl ControllerService {
                 if let Some(offset) =
                     self.apply(Command::BeginControlledShutdown { id, epoch }).await?
                 {
-                    self.heartbeats.shutdown_began(id, epoch, offset);
+                    self.heartbeats.record_controlled_shutdown(id, epoch, offset);
                 }
             }
             HeartbeatAction::Leave => {
                 let left = self.apply(Command::FenceBroker { id, epoch }).await?.is_some();
-                return self.reply(id, epoch, left);
+                return self.heartbeat_reply(id, epoch, left);
             }
         }
-        self.reply(id, epoch, false)
+        self.heartbeat_reply(id, epoch, false)
     }
 
     /// Commits a command that a heartbeat triggered, and returns its metadata offset. Returns
@@ -563,7 +567,7 @@ impl ControllerService {
     async fn apply(&self, command: Command) -> Option<Option<Offset>> {
         recorder::record(Event::Requested { cause: crate::events::cause_of(&command) });
         let name = format!("{command:?}");
-        match self.decide(&self.urgent, vec![command]).await {
+        match self.submit_and_wait(&self.urgent, vec![command]).await {
             Ok(RequestResult { offset, outcomes, .. }) => match outcomes.into_iter().next() {
                 Some(Ok(_)) => Some(Some(offset)),
                 // Do not log a warning for a stale broker epoch. It only means that a newer process
@@ -579,7 +583,12 @@ impl ControllerService {
         }
     }
 
-    fn reply(&self, id: BrokerId, epoch: i64, may_shutdown: bool) -> Option<HeartbeatReply> {
+    fn heartbeat_reply(
+        &self,
+        id: BrokerId,
+        epoch: i64,
+        may_shutdown: bool,
+    ) -> Option<HeartbeatReply> {
         let published = self.publication.current()?;
         let broker = published.image.brokers.get(&id).filter(|broker| broker.epoch == epoch);
         Some(HeartbeatReply {
@@ -588,8 +597,8 @@ impl ControllerService {
             caught_up: self.heartbeats.is_caught_up(id),
             fenced: broker.is_none_or(|broker| broker.fenced),
             may_shutdown,
-            usage_request: self.healing.request_for(id),
-            collection: self.collection.id(),
+            usage_request: self.healing.usage_request_for(id),
+            collection: self.collection.round_id(),
             epoch: Some(epoch::to_wire(published.epoch)),
             offset: published.offset,
         })

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use metadata::switch::{Confirmation, FIRST_GENERATION, InitialVoter};
+use metadata::switch::{CopyConfirmation, FIRST_GENERATION, InitialVoter};
 use metadata::{ClusterImage, Command, Controller, ModeRecord, Position, Store, target};
 use tokio::task::JoinSet;
 use tonic::Status;
@@ -20,10 +20,10 @@ use super::{ControllerService, RequestError};
 use crate::epoch;
 use crate::peers::Peers;
 use crate::quorum::StoreError;
-use crate::switch::Stores;
+use crate::switch::StoreProvider;
 use crate::switch::copy::fetch_hint;
-use crate::switch::freeze::unprepared;
-use crate::switch::progress::{Prepared, Step};
+use crate::switch::freeze::unprepared_brokers;
+use crate::switch::progress::{BrokerReadiness, Step};
 
 /// The timeout for checking a target store.
 const CHECK_DEADLINE: Duration = Duration::from_secs(10);
@@ -38,7 +38,8 @@ impl ControllerService {
         let mut report = self.multiplexer.progress().report().clone();
         if report.problem.is_empty() {
             let waits = published.as_ref().and_then(|it| {
-                self.leaderless_target().or_else(|| absent_brokers(&it.image, &state.prepared))
+                self.describe_leaderless_target()
+                    .or_else(|| describe_unready_brokers(&it.image, &state.prepared))
             });
             report.problem = waits.unwrap_or_default();
         }
@@ -64,8 +65,8 @@ impl ControllerService {
 
     /// Describes the problem if the target store of a switch has no leader: it is unreachable, has
     /// lost its majority, or has lost its data.
-    fn leaderless_target(&self) -> Option<String> {
-        let leader = self.multiplexer.target()?.quorum.store().leadership().borrow().leader;
+    fn describe_leaderless_target(&self) -> Option<String> {
+        let leader = self.multiplexer.target_store()?.quorum.store().leadership().borrow().leader;
         leader.is_none().then(|| {
             "the target store has no leader; if its servers have lost their data or will not \
              return, run `janus mode abort` and switch again"
@@ -97,13 +98,13 @@ impl ControllerService {
             let planned = next.as_ref().map(|_| mode.generation + 1);
             self.multiplexer.progress().report().problem.clear();
             let command = Command::ChangeMode(ModeRecord { next, ..mode });
-            match self.decide(&self.requests, vec![command]).await {
+            match self.submit_and_wait(&self.requests, vec![command]).await {
                 Ok(response) => {
                     let outcome = response.outcomes.into_iter().next();
                     if let Some(Err(error)) = outcome {
                         return Err(Status::failed_precondition(error.to_string()));
                     }
-                    planned.inspect(|generation| Step::Planned.reached(*generation));
+                    planned.inspect(|generation| Step::Planned.log_reached(*generation));
                 }
                 Err(RequestError::NotActive) => return Ok(redirect()),
                 Err(RequestError::Busy) => {
@@ -149,7 +150,7 @@ impl ControllerService {
             check("controllers", self.unresponsive_controllers(image).await),
             check(
                 "metadata",
-                stores.fits(next, image.clone()).await.err().map(|it| it.to_string()),
+                stores.check_image_fits(next, image.clone()).await.err().map(|it| it.to_string()),
             ),
         ];
         if *next != (Store::ZooKeeper { connect: String::new() }) {
@@ -171,7 +172,7 @@ impl ControllerService {
     /// contents are safe to overwrite.
     async fn check_target(
         &self,
-        stores: &dyn Stores,
+        stores: &dyn StoreProvider,
         next: &Store,
         image: &ClusterImage,
     ) -> Result<(), StoreError> {
@@ -191,7 +192,7 @@ impl ControllerService {
             let store = store.clone();
             async move {
                 let endpoint = peers.address(controller.id, &controller.endpoint);
-                let mut client = peers.connect_at(controller.id, &endpoint).await.ok()?;
+                let mut client = peers.connect_and_verify(controller.id, &endpoint).await.ok()?;
                 let cluster_id = peers.cluster_id.to_string();
                 let mut request = tonic::Request::new(CheckStoreRequest { cluster_id, store });
                 request.set_timeout(CHECK_DEADLINE + RESPONSE_MARGIN);
@@ -268,7 +269,10 @@ impl ControllerService {
         let position = Position { epoch, offset: request.offset };
         let progress = self.multiplexer.progress();
         progress.report().records_copied = request.records_copied;
-        progress.confirm(Confirmation { target, holds: (position, request.fingerprint) });
+        progress.record_confirmation(CopyConfirmation {
+            target,
+            holds: (position, request.fingerprint),
+        });
         Ok(ConfirmCopyReply { not_active: None })
     }
 }
@@ -291,9 +295,9 @@ fn parse_store(name: &str) -> Result<Store, Status> {
 
 /// Returns a message naming the brokers that block a mode switch because they cannot reach the
 /// target ZooKeeper ensemble, if any.
-fn absent_brokers(image: &ClusterImage, prepared: &Prepared) -> Option<String> {
+fn describe_unready_brokers(image: &ClusterImage, prepared: &BrokerReadiness) -> Option<String> {
     let next = image.mode.as_ref()?.next.as_ref()?;
-    let absent = unprepared(image, prepared).filter(|brokers| !brokers.is_empty())?;
+    let absent = unprepared_brokers(image, prepared).filter(|brokers| !brokers.is_empty())?;
     let absent: Vec<String> = absent.iter().map(|id| format!("broker {id}")).collect();
     Some(format!(
         "{} must reach {} {} first: restore connectivity or stop the broker",

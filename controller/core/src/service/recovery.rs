@@ -10,7 +10,7 @@ use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt, TryStreamExt};
 use metadata::log_report::LogReports;
 use metadata::recovery::{Step, position, recovered_records};
-use metadata::switch::Hint;
+use metadata::switch::StoreHint;
 use metadata::{
     BrokerId, ClusterImage, Command, ModeRecord, Record, Uuid, codec, unclean_recovery,
 };
@@ -28,7 +28,7 @@ use grpc::{
 use super::ControllerService;
 use super::mode::ONE_STORE;
 use crate::quorum::{Quorum, StoreError};
-use crate::switch::multiplexer::{Opened, StoreMultiplexer};
+use crate::switch::multiplexer::{OpenStore, StoreMultiplexer};
 use crate::watch::Snapshot;
 
 /// The timeout for reading a store, since a lost ensemble never responds.
@@ -43,14 +43,13 @@ const HINT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for a new quorum to elect its only controller and commit the recovered records.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(super) type Copies = BoxStream<'static, Result<MetadataCopy, Status>>;
+pub(super) type CopyStream = BoxStream<'static, Result<MetadataCopy, Status>>;
 
 impl ControllerService {
-    /// Returns every copy of the metadata that this controller can find.
-    pub(super) async fn copies(&self, request: &ReadMetadataRequest) -> Copies {
+    pub(super) async fn read_all_copies(&self, request: &ReadMetadataRequest) -> CopyStream {
         let (home, target, broker) = tokio::join!(
-            self.read(Origin::Store, Some(self.multiplexer.home())),
-            self.read(Origin::NextStore, self.multiplexer.target()),
+            self.read_store_copy(Origin::Store, Some(self.multiplexer.current_store())),
+            self.read_store_copy(Origin::NextStore, self.multiplexer.target_store()),
             self.newest_broker_copy(Duration::from_millis(request.collect_ms.into())),
         );
         let found = [home, target, self.published_copy(), broker].into_iter().flatten();
@@ -58,21 +57,21 @@ impl ControllerService {
         if request.summary {
             copies.iter_mut().for_each(|copy| copy.image = Arc::default());
         }
-        self.send(copies)
+        self.stream_copies(copies)
     }
 
-    pub(super) fn collected(&self, request: &CollectCopiesRequest) -> Copies {
+    pub(super) fn collected_copies(&self, request: &CollectCopiesRequest) -> CopyStream {
         if request.published {
-            return self.send(self.published_copy().into_iter().collect());
+            return self.stream_copies(self.published_copy().into_iter().collect());
         }
-        self.collection.open(request.collection, COLLECTION_LEASE);
+        self.collection.open_round(request.collection, COLLECTION_LEASE);
         let mut copies = self.collection.copies();
         copies.retain(|copy| !request.received.contains(&copy.node));
-        self.send(copies)
+        self.stream_copies(copies)
     }
 
     /// Streams copies of the metadata as a response, encoding one at a time.
-    fn send(&self, copies: Vec<ImageCopy>) -> Copies {
+    fn stream_copies(&self, copies: Vec<ImageCopy>) -> CopyStream {
         let cluster_id = self.cluster_id.clone();
         stream::iter(copies)
             .flat_map(move |copy| stream::iter(copy.to_messages(&cluster_id)))
@@ -93,13 +92,17 @@ impl ControllerService {
             return None;
         }
         let duration = duration.min(COLLECT_MAX);
-        self.collection.open(Uuid::new_v4().as_u64_pair().1, duration + COLLECTION_LEASE);
+        self.collection.open_round(Uuid::new_v4().as_u64_pair().1, duration + COLLECTION_LEASE);
         sleep(duration).await;
         let copies = self.collection.copies().into_iter().filter(|it| it.origin == Origin::Broker);
         copies.max_by_key(|it| it.position)
     }
 
-    async fn read(&self, origin: Origin, opened: Option<Arc<Opened>>) -> Option<ImageCopy> {
+    async fn read_store_copy(
+        &self,
+        origin: Origin,
+        opened: Option<Arc<OpenStore>>,
+    ) -> Option<ImageCopy> {
         let opened = opened?;
         let read = timeout(READ_TIMEOUT, opened.quorum.read()).await;
         let read = read.unwrap_or_else(|_| Err(StoreError::unavailable("the request timed out")));
@@ -110,11 +113,11 @@ impl ControllerService {
         Some(ImageCopy::new(origin, self.id, position, Arc::new(image)))
     }
 
-    pub(super) async fn take_offer(
+    pub(super) async fn accept_broker_copy(
         &self,
         request: Request<Streaming<MetadataCopy>>,
     ) -> Result<(), Status> {
-        match self.collection.add(self.receive_from_broker(request).await?) {
+        match self.collection.add_copy(self.receive_from_broker(request).await?) {
             true => Ok(()),
             false => {
                 Err(Status::failed_precondition("no collection is in progress, or it is full"))
@@ -124,7 +127,7 @@ impl ControllerService {
 
     /// Records a broker's report of its partition logs. Then elects a leader for each partition for
     /// which all the required brokers have reported.
-    pub(super) async fn take_log_report(
+    pub(super) async fn accept_log_report(
         &self,
         request: Request<Streaming<MetadataCopy>>,
     ) -> Result<(), Status> {
@@ -135,9 +138,13 @@ impl ControllerService {
         let report = logs.filter(|it| Some(it.broker_epoch) == registered);
         let report =
             report.ok_or_else(|| Status::failed_precondition("the broker epoch is stale"))?;
-        let reports = self.collection.report(published.epoch, node, report);
-        let decided =
-            self.decide(&self.requests, self.elections(&published.image, node, reports)).await;
+        let reports = self.collection.record_log_report(published.epoch, node, report);
+        let decided = self
+            .submit_and_wait(
+                &self.requests,
+                self.election_commands(&published.image, node, reports),
+            )
+            .await;
         let records = decided.map_err(|_| unavailable())?.outcomes.into_iter().flatten().flatten();
         let mut elected = 0;
         for record in records {
@@ -165,7 +172,7 @@ impl ControllerService {
 
     /// Returns the leader election commands to try now that broker `sender` has reported its
     /// partition logs.
-    fn elections(
+    fn election_commands(
         &self,
         image: &ClusterImage,
         sender: BrokerId,
@@ -208,7 +215,7 @@ impl ControllerService {
             let name = image.topic_names.get(topic_id);
             let Some(partition) = name.and_then(|it| image.partition(it, *index)) else { continue };
             for id in unclean_recovery::required_replicas(image, partition) {
-                if !connected.contains_key(&id) && self.collection.note_missing(id) {
+                if !connected.contains_key(&id) && self.collection.mark_missing_report_logged(id) {
                     warn!(
                         "Partitions such as {} have no leader until broker {id} returns, because \
                          it may have committed records that the other replicas lack; start it, or \
@@ -257,7 +264,7 @@ impl ControllerService {
     }
 
     /// Creates a new raft quorum from recovered metadata, with this controller as its only voter.
-    pub(super) async fn found(
+    pub(super) async fn bootstrap_recovered_quorum(
         &self,
         request: Request<Streaming<FoundQuorumRequest>>,
     ) -> Result<(), Status> {
@@ -293,19 +300,24 @@ async fn bootstrap(
     generation: u32,
 ) -> Result<(), StoreError> {
     let stores = multiplexer.stores().ok_or_else(|| StoreError::rejected(ONE_STORE))?;
-    let home = stores.alone();
+    let home = stores.single_voter_store();
     let serves = home.clone();
     records.push(Record::Mode(ModeRecord { generation, serves, next: None, left_at_ms: 0 }));
     let quorum = stores.open(&home, generation).await?;
-    let written = timeout(BOOTSTRAP_TIMEOUT, write(&*quorum, &records)).await;
+    let written = timeout(BOOTSTRAP_TIMEOUT, commit_when_elected(&*quorum, &records)).await;
     // Close the new raft store, because `move_to` below causes it to be opened again.
     quorum.close().await;
     written.map_err(|_| StoreError::unavailable("timed out waiting for the new quorum"))??;
-    multiplexer.move_to(Hint { generation, home, target: None, lost_before: generation });
+    multiplexer.switch_to_recovered_store(StoreHint {
+        generation,
+        home,
+        target: None,
+        lost_before: generation,
+    });
     Ok(())
 }
 
-async fn write(quorum: &dyn Quorum, records: &[Record]) -> Result<(), StoreError> {
+async fn commit_when_elected(quorum: &dyn Quorum, records: &[Record]) -> Result<(), StoreError> {
     let store = quorum.store();
     let mut leadership = store.leadership();
     let elected = leadership.wait_for(|now| now.leader.is_some()).await;

@@ -49,7 +49,7 @@ impl ControllerService {
         let mut rejected = Vec::new();
         if let Some(client) = &mut client {
             for (index, command) in std::mem::take(&mut commands).into_iter().enumerate() {
-                match self.access.admit(&published.image, client, &command) {
+                match self.access.authorize_and_charge(&published.image, client, &command) {
                     Ok(()) => commands.push(command),
                     Err(error) => rejected.push((index, error)),
                 }
@@ -60,23 +60,27 @@ impl ControllerService {
             _ => None,
         };
         if let Some(registration) = &registration
-            && let Err(error) = self.rejected_brokers.admit(registration, Instant::now())
+            && let Err(error) =
+                self.rejected_brokers.check_not_duplicate(registration, Instant::now())
         {
             let outcomes = vec![codec::encode_outcome(&Err(error)).into()];
             return Ok(SubmitReply { outcomes, ..Default::default() });
         }
-        self.attach_reports(&published.image, &mut commands).await;
+        self.attach_feature_level_reports(&published.image, &mut commands).await;
         self.confirm_remaining_replicas(&commands).await;
         let build = features::from_wire(request.build);
-        let registering: Vec<_> = commands.iter().filter_map(Server::registering).collect();
+        let registering: Vec<_> = commands.iter().filter_map(Server::registered_by).collect();
         let requester = match request.client.is_empty() {
             true => request.principal,
             false => format!("{} ({})", request.principal, request.client),
         };
         let (queued, response) = Request::new(commands);
-        let response =
-            enqueue(&self.requests, queued.sent_by(build.max_level).audited(requester), response)
-                .await;
+        let response = enqueue(
+            &self.requests,
+            queued.with_sender_level(build.max_level).with_requester(requester),
+            response,
+        )
+        .await;
         let RequestResult { epoch, offset, mut outcomes } = match response {
             Ok(response) => response,
             Err(RequestError::NotActive) => return Ok(redirect()),
@@ -89,7 +93,8 @@ impl ControllerService {
         if let Some((broker, outcome)) = registration.zip(outcomes.first()) {
             self.rejected_brokers.record(&broker, outcome.as_ref().err(), Instant::now());
             if outcome.is_ok()
-                && let Some(warning) = published.image.shared_address(broker.id, &broker.listeners)
+                && let Some(warning) =
+                    published.image.shared_address_warning(broker.id, &broker.listeners)
             {
                 tracing::warn!("{warning}");
             }
@@ -116,7 +121,10 @@ impl ControllerService {
             throttle_time_ms: client.map_or(0, |it| it.throttle_time.as_millis() as u32),
             epoch: Some(epoch::to_wire(epoch)),
             offset,
-            outcomes: outcomes.into_iter().map(|it| brief(it, build.max_level)).collect(),
+            outcomes: outcomes
+                .into_iter()
+                .map(|it| encode_truncated_outcome(it, build.max_level))
+                .collect(),
         })
     }
 
@@ -136,11 +144,11 @@ impl ControllerService {
         }
     }
 
-    async fn attach_reports(&self, image: &ClusterImage, commands: &mut [Command]) {
+    async fn attach_feature_level_reports(&self, image: &ClusterImage, commands: &mut [Command]) {
         if !commands.iter().any(|command| matches!(command, Command::UpdateFeatures(_))) {
             return;
         }
-        let reports = self.builds.reports(image, &self.connections).await;
+        let reports = self.builds.supported_levels(image, &self.connections).await;
         for command in commands {
             if let Command::UpdateFeatures(request) = command {
                 request.reports = reports.clone();
@@ -170,7 +178,7 @@ fn remaining_replicas(image: &ClusterImage, command: &Command) -> Vec<BrokerId> 
 /// Encodes a command's outcome for the response. Only the first partition record is kept, so that
 /// the response fits into a gRPC message. ACLs, credentials and records above the caller's feature
 /// level (`sender`) are omitted.
-fn brief(outcome: Outcome, sender: Level) -> Bytes {
+fn encode_truncated_outcome(outcome: Outcome, sender: Level) -> Bytes {
     let outcome = outcome.map(|mut records| {
         let mut partitions = 0;
         records.retain(|record| {

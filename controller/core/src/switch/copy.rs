@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use metadata::switch::{Hint, StoreId, follows, takes_over};
+use metadata::switch::{StoreHint, StoreId, accepts_copy, should_take_over};
 use metadata::target::check_overwrite;
 use metadata::{
     ClusterImage, CommitError, ControllerEpoch, ControllerId, Leadership, ModeRecord, Offset,
@@ -28,12 +28,12 @@ use tracing::{debug, warn};
 use grpc::client::ControllerClient;
 use grpc::{ConfirmCopyRequest, DescribeModeRequest, MetadataBatch, WatchRequest};
 
-use super::multiplexer::Opened;
+use super::multiplexer::OpenStore;
 use super::progress::{Progress, Step};
 use super::source_image::SourceImage;
 use crate::epoch;
 use crate::peers::Peers;
-use crate::watch::{Publication, Snapshot};
+use crate::watch::{MetadataPublisher, Snapshot};
 
 const CALL_DEADLINE: Duration = Duration::from_secs(2);
 /// The backoff before reconnecting to the active controller.
@@ -50,22 +50,22 @@ const LAST_MESSAGE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The task that copies the cluster metadata into the target store of a mode switch. It runs on
 /// that store's leader, for one term.
-pub(super) struct Copy {
-    pub(super) target: Arc<Opened>,
+pub(super) struct CopyTask {
+    pub(super) target: Arc<OpenStore>,
     pub(super) epoch: ControllerEpoch,
-    pub(super) source: Arc<Opened>,
+    pub(super) source: Arc<OpenStore>,
     /// Metadata stores with a generation number below this were abandoned by `janus mode recover`.
     pub(super) lost_before: u32,
     /// The current leader and epoch of the store that the metadata is copied from.
     pub(super) active: watch::Receiver<Leadership>,
     pub(super) peers: Peers,
-    pub(super) publication: Arc<Publication>,
+    pub(super) publication: Arc<MetadataPublisher>,
     pub(super) progress: Arc<Progress>,
 }
 
 /// Which checks the target store of a mode switch has passed since it was loaded.
 #[derive(Clone, Copy, PartialEq)]
-enum Verified {
+enum TargetVerification {
     Nothing,
     /// The existing contents of the target store are safe to overwrite.
     Ownership,
@@ -74,14 +74,14 @@ enum Verified {
 }
 
 /// The result of reading the available batches from the active controller's stream.
-struct Received {
+struct ReceivedBatches {
     /// Whether at least one complete image update was received.
     completed: bool,
-    stopped: Option<Stopped>,
+    stopped: Option<StopReason>,
 }
 
 /// Why copying the metadata from the active controller stopped.
-enum Stopped {
+enum StopReason {
     /// The stream failed or ended. The task must reconnect to the active controller.
     Ended(String),
     /// The mode switch was committed in the source store, with this record. The second field is the
@@ -93,25 +93,25 @@ enum Stopped {
     Store(CommitError),
 }
 
-impl From<CommitError> for Stopped {
+impl From<CommitError> for StopReason {
     fn from(error: CommitError) -> Self {
         Self::Store(error)
     }
 }
 
-impl From<tonic::Status> for Stopped {
+impl From<tonic::Status> for StopReason {
     fn from(status: tonic::Status) -> Self {
         Self::Ended(status.message().to_owned())
     }
 }
 
-impl Copy {
+impl CopyTask {
     /// Copies the metadata until the mode switch completes or this controller stops leading the
     /// target store. Cancellation safe.
     async fn run(self) {
         loop {
             let error = match self.target.quorum.store().load().await {
-                Ok((_, copy)) if self.serves(&copy) => return,
+                Ok((_, copy)) if self.target_is_serving(&copy) => return,
                 Ok((_, copy)) => match self.follow(copy).await {
                     Ok(()) => return,
                     Err(error) => error,
@@ -130,35 +130,36 @@ impl Copy {
         }
     }
 
-    fn serves(&self, copy: &ClusterImage) -> bool {
+    fn target_is_serving(&self, copy: &ClusterImage) -> bool {
         // Ignore a mode record that is left over from an earlier use of the target store.
         let now = |mode: &Arc<ModeRecord>| mode.generation == self.target.generation;
-        copy.mode.as_ref().is_some_and(|mode| now(mode) && mode.serves.is(&self.target.store))
+        copy.mode
+            .as_ref()
+            .is_some_and(|mode| now(mode) && mode.serves.is_same_as(&self.target.store))
     }
 
-    /// Whether `mode` is the record that commits this mode switch.
-    fn is_successor(&self, copy: &ClusterImage, mode: &ModeRecord) -> bool {
+    fn commits_this_switch(&self, copy: &ClusterImage, mode: &ModeRecord) -> bool {
         mode.generation == self.target.generation
-            && takes_over(&self.target.store, copy.mode.as_deref(), mode)
+            && should_take_over(&self.target.store, copy.mode.as_deref(), mode)
     }
 
     /// Copies the metadata from the active controller, across failovers, until the mode switch
     /// commits.
     async fn follow(&self, mut copy: ClusterImage) -> Result<(), CommitError> {
-        Step::Copying.reached(self.target.generation);
+        Step::Copying.log_reached(self.target.generation);
         // Keep the received image across connections, because a full image is large.
         let mut sent = SourceImage::default();
-        let mut verified = Verified::Nothing;
+        let mut verified = TargetVerification::Nothing;
         loop {
             match self.follow_active(&mut copy, &mut sent, &mut verified).await {
-                Stopped::Left(mode, fingerprint) => {
+                StopReason::Left(mode, fingerprint) => {
                     if fingerprint != Some(copy.fingerprint.value()) {
                         self.complete_from_source(&mut copy, &mode).await?;
                     }
-                    return self.take_over(copy, mode).await;
+                    return self.complete_switch(copy, mode).await;
                 }
-                Stopped::Store(error) => return Err(error),
-                Stopped::Ended(reason) => debug!("Lost the active controller: {reason}"),
+                StopReason::Store(error) => return Err(error),
+                StopReason::Ended(reason) => debug!("Lost the active controller: {reason}"),
             }
             sleep(RECONNECT_BACKOFF).await;
         }
@@ -168,21 +169,21 @@ impl Copy {
         &self,
         copy: &mut ClusterImage,
         sent: &mut SourceImage,
-        verified: &mut Verified,
-    ) -> Stopped {
+        verified: &mut TargetVerification,
+    ) -> StopReason {
         let mut source = self.source.quorum.mode();
         let left = |source: &mut watch::Receiver<Option<Arc<ModeRecord>>>, copy: &ClusterImage| {
             let mode = source.borrow_and_update().clone()?;
-            self.is_successor(copy, &mode).then(|| ModeRecord::clone(&mode))
+            self.commits_this_switch(copy, &mode).then(|| ModeRecord::clone(&mode))
         };
         if let Some(mode) = left(&mut source, copy) {
-            return Stopped::Left(mode, None);
+            return StopReason::Left(mode, None);
         }
         let opened = tokio::select! {
-            opened = self.open(sent) => opened,
-            Ok(()) = source.changed() => return Stopped::Ended("the source has changed".into()),
+            opened = self.open_metadata_stream(sent) => opened,
+            Ok(()) = source.changed() => return StopReason::Ended("the source has changed".into()),
         };
-        sent.begin();
+        sent.discard_partial_update();
         let (mut client, mut stream) = match opened {
             Ok(opened) => opened,
             Err(stopped) => return stopped,
@@ -201,7 +202,7 @@ impl Copy {
             let batch = tokio::select! {
                 biased;
                 batch = stream.message() => batch,
-                mode = &mut left_silently => return Stopped::Left(mode, None),
+                mode = &mut left_silently => return StopReason::Left(mode, None),
             };
             // Write all received updates together. With one commit per update, the copy would never
             // catch up with a source that commits faster.
@@ -217,16 +218,18 @@ impl Copy {
         }
     }
 
-    /// Opens the metadata stream of the active controller.
-    async fn open(
+    async fn open_metadata_stream(
         &self,
         sent: &SourceImage,
-    ) -> Result<(ControllerClient, Streaming<MetadataBatch>), Stopped> {
+    ) -> Result<(ControllerClient, Streaming<MetadataBatch>), StopReason> {
         let leader = self.active.borrow().leader;
         let leader =
-            leader.ok_or_else(|| Stopped::Ended("there is no active controller".into()))?;
-        let mut client =
-            self.peers.connect(leader).await.map_err(|error| Stopped::Ended(error.to_string()))?;
+            leader.ok_or_else(|| StopReason::Ended("there is no active controller".into()))?;
+        let mut client = self
+            .peers
+            .connect(leader)
+            .await
+            .map_err(|error| StopReason::Ended(error.to_string()))?;
         let request = WatchRequest {
             cluster_id: self.peers.cluster_id.to_string(),
             broker_id: -1,
@@ -236,7 +239,7 @@ impl Copy {
             image_fingerprint: Some(sent.image.fingerprint.value()),
         };
         let opened = timeout(CALL_DEADLINE, client.watch(request)).await;
-        let stream = opened.map_err(|_| Stopped::Ended("the request timed out".into()))??;
+        let stream = opened.map_err(|_| StopReason::Ended("the request timed out".into()))??;
         Ok((client, stream.into_inner()))
     }
 
@@ -247,29 +250,29 @@ impl Copy {
         stream: &mut Streaming<MetadataBatch>,
         copy: &ClusterImage,
         sent: &mut SourceImage,
-    ) -> Received {
+    ) -> ReceivedBatches {
         let mut completed = false;
         loop {
             let taken = match batch {
                 Ok(Some(batch)) if batch.not_active.is_some() => {
                     let left = serde_json::from_str::<ModeRecord>(&batch.left).ok();
-                    let left = left.filter(|mode| self.is_successor(copy, mode));
-                    let left = left.map(|mode| Stopped::Left(mode, batch.fingerprint));
-                    Err(left.unwrap_or_else(|| Stopped::Ended("it is not active".into())))
+                    let left = left.filter(|mode| self.commits_this_switch(copy, mode));
+                    let left = left.map(|mode| StopReason::Left(mode, batch.fingerprint));
+                    Err(left.unwrap_or_else(|| StopReason::Ended("it is not active".into())))
                 }
                 Ok(Some(batch)) => {
-                    sent.take(&batch).map_err(|error| Stopped::Ended(error.to_string()))
+                    sent.add_batch(&batch).map_err(|error| StopReason::Ended(error.to_string()))
                 }
-                Ok(None) => Err(Stopped::Ended("its stream ended".into())),
+                Ok(None) => Err(StopReason::Ended("its stream ended".into())),
                 Err(status) => Err(status.into()),
             };
             match taken {
                 Ok(last) => completed |= last,
-                Err(stopped) => return Received { completed, stopped: Some(stopped) },
+                Err(stopped) => return ReceivedBatches { completed, stopped: Some(stopped) },
             }
             match stream.message().now_or_never() {
                 Some(next) => batch = next,
-                None => return Received { completed, stopped: None },
+                None => return ReceivedBatches { completed, stopped: None },
             }
         }
     }
@@ -280,17 +283,17 @@ impl Copy {
         &self,
         copy: &mut ClusterImage,
         sent: &SourceImage,
-        verified: &mut Verified,
+        verified: &mut TargetVerification,
         client: &mut ControllerClient,
-    ) -> Result<(), Stopped> {
-        if *verified == Verified::Nothing {
+    ) -> Result<(), StopReason> {
+        if *verified == TargetVerification::Nothing {
             let generation = sent.image.mode.as_ref().map(|mode| mode.generation + 1);
             if generation != Some(self.target.generation) {
                 return Ok(());
             }
             check_overwrite(&sent.image, &self.target.store, copy, self.lost_before)
                 .map_err(|error| CommitError::Refused(error.to_string()))?;
-            *verified = Verified::Ownership;
+            *verified = TargetVerification::Ownership;
         }
         self.write(copy, sent).await?;
         if copy.copied != Some(sent.position) {
@@ -303,12 +306,12 @@ impl Copy {
             // pausing metadata changes for a mode switch that cannot complete.
             return Ok(());
         }
-        if *verified != Verified::Copy {
+        if *verified != TargetVerification::Copy {
             // Verify the target store before first reporting it as caught up, so that this read
             // happens before metadata changes are paused.
-            self.read_back(copy).await?;
-            *verified = Verified::Copy;
-            Step::Copied.reached(self.target.generation);
+            self.verify_target_contents(copy).await?;
+            *verified = TargetVerification::Copy;
+            Step::Copied.log_reached(self.target.generation);
         }
         let request = ConfirmCopyRequest {
             cluster_id: self.peers.cluster_id.to_string(),
@@ -329,14 +332,18 @@ impl Copy {
     async fn write(&self, copy: &mut ClusterImage, sent: &SourceImage) -> Result<(), CommitError> {
         let Some(mode) = sent.image.mode.as_deref() else { return Ok(()) };
         let copied = copy.copied.unwrap_or_default();
-        if !follows(&self.target.store, copy.mode.as_deref(), &copied, mode, &sent.position) {
+        if !accepts_copy(&self.target.store, copy.mode.as_deref(), &copied, mode, &sent.position) {
             return Ok(());
         }
         self.write_delta(copy, &sent.image, sent.position).await?;
         // Cache the image, so that if this controller becomes active, brokers that have it need
         // only a delta.
         let Position { epoch, offset } = sent.position;
-        self.publication.remember(Snapshot { epoch, offset, image: Arc::new(sent.image.clone()) });
+        self.publication.cache_image(Snapshot {
+            epoch,
+            offset,
+            image: Arc::new(sent.image.clone()),
+        });
         Ok(())
     }
 
@@ -367,12 +374,12 @@ impl Copy {
     }
 
     /// Checks that the target store really contains `expected`.
-    async fn read_back(&self, expected: &ClusterImage) -> Result<(), CommitError> {
+    async fn verify_target_contents(&self, expected: &ClusterImage) -> Result<(), CommitError> {
         let (_, stored) = self.target.quorum.store().load().await?;
         if stored.fingerprint != expected.fingerprint {
-            return Err(
-                self.blocked("the target store does not contain what was written to it".into())
-            );
+            return Err(self.report_blocked(
+                "the target store does not contain what was written to it".into(),
+            ));
         }
         Ok(())
     }
@@ -385,7 +392,7 @@ impl Copy {
         last: &ModeRecord,
     ) -> Result<(), CommitError> {
         let (position, mut source) = self.source.quorum.read().await.map_err(|error| {
-            self.blocked(format!(
+            self.report_blocked(format!(
                 "cannot read the source store to verify the copy: {error}; if that store is \
                  lost, run `janus mode recover`"
             ))
@@ -415,14 +422,14 @@ impl Copy {
             left_at_ms: 0,
         }));
         check_overwrite(&source, &self.target.store, copy, self.lost_before).map_err(|error| {
-            self.blocked(format!("run `janus mode recover` before switching again: {error}"))
+            self.report_blocked(format!("run `janus mode recover` before switching again: {error}"))
         })?;
         self.check_never_served(&source).await?;
         warn!(
             "The target store lost metadata that it had confirmed; copying again from the source store"
         );
         self.write_delta(copy, &source, position).await?;
-        self.read_back(&source).await
+        self.verify_target_contents(&source).await
     }
 
     /// Checks that the cluster has never served from the target store, because overwriting the
@@ -438,7 +445,7 @@ impl Copy {
             if !response.is_some_and(|(id, hint)| {
                 id == controller.id && hint.generation < self.target.generation
             }) {
-                return Err(self.blocked(format!(
+                return Err(self.report_blocked(format!(
                     "the target store lost its copy, and controller {} does not confirm that the \
                      copy never served; start that controller, or run `janus mode recover`",
                     controller.id
@@ -449,14 +456,18 @@ impl Copy {
     }
 
     /// Shows `problem` in `janus mode status`, and returns an error that restarts the copying.
-    fn blocked(&self, problem: String) -> CommitError {
+    fn report_blocked(&self, problem: String) -> CommitError {
         self.progress.report_problem(problem.clone());
         CommitError::Unavailable(problem)
     }
 
     /// Completes the mode switch by writing `mode`, already committed in the source store, to the
     /// target store. The cluster uses the target store from then on.
-    async fn take_over(&self, mut copy: ClusterImage, mode: ModeRecord) -> Result<(), CommitError> {
+    async fn complete_switch(
+        &self,
+        mut copy: ClusterImage,
+        mode: ModeRecord,
+    ) -> Result<(), CommitError> {
         let generation = mode.generation;
         let mut records = vec![Record::Mode(mode)];
         if mutants::active(mutants::Mutant::LoseLevelInSwitch) && copy.feature_levels.is_some() {
@@ -466,8 +477,8 @@ impl Copy {
         records.iter().for_each(|record| copy.apply(record));
         let mut written = locks::lock(&self.target.written);
         *written = Some((self.epoch, offset, copy));
-        self.progress.take_over(generation);
-        Step::Serving.reached(generation);
+        self.progress.record_takeover(generation);
+        Step::Serving.log_reached(generation);
         Ok(())
     }
 }
@@ -475,18 +486,18 @@ impl Copy {
 /// The handle of the task that copies the metadata in a mode switch. It runs while this controller
 /// leads the target store.
 #[derive(Default)]
-pub(super) struct Copying {
+pub(super) struct CopyTaskHandle {
     epoch: Option<ControllerEpoch>,
     task: JoinSet<()>,
     /// When to restart the metadata copy task after a failure.
     restart_at: Option<Instant>,
 }
 
-impl Copying {
-    pub(super) fn lead(
+impl CopyTaskHandle {
+    pub(super) fn run_in_epoch(
         &mut self,
         epoch: Option<ControllerEpoch>,
-        copy: impl FnOnce(ControllerEpoch) -> Copy,
+        copy: impl FnOnce(ControllerEpoch) -> CopyTask,
     ) {
         if self.epoch != epoch {
             self.task.abort_all();
@@ -500,7 +511,7 @@ impl Copying {
 
     /// Waits for the metadata copy task to exit unexpectedly, and then for the restart backoff.
     /// Cancel-safe.
-    pub(super) async fn failed(&mut self) {
+    pub(super) async fn wait_for_failure(&mut self) {
         if self.task.join_next().await.is_some() {
             self.restart_at = Some(Instant::now() + RESTART_BACKOFF);
         }
@@ -525,7 +536,7 @@ impl Copying {
 
 /// Fetches a controller's id and its hint (which store it believes holds the metadata). Returns
 /// `None` if there is no valid response.
-pub(crate) async fn fetch_hint(peers: &Peers, endpoint: &str) -> Option<(ControllerId, Hint)> {
+pub(crate) async fn fetch_hint(peers: &Peers, endpoint: &str) -> Option<(ControllerId, StoreHint)> {
     let mut client = peers.connect_to(endpoint).await.ok()?;
     let cluster_id = peers.cluster_id.to_string();
     let mut request = tonic::Request::new(DescribeModeRequest { cluster_id });

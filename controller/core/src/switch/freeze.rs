@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use metadata::switch::{Confirmation, successor};
+use metadata::switch::{CopyConfirmation, switch_commit_record};
 use metadata::{BrokerId, ClusterImage, ModeRecord, Position};
 use tokio::time::Instant;
 
-use super::progress::{Prepared, State, Step};
+use super::progress::{BrokerReadiness, State, Step};
 use crate::watch::Snapshot;
 
 /// How long a mode switch may pause metadata changes. The controller then resumes them and retries
@@ -41,11 +41,11 @@ struct FreezeStart {
 }
 
 impl Freeze {
-    pub(crate) fn is_on(&self) -> bool {
+    pub(crate) fn is_frozen(&self) -> bool {
         self.began.is_some()
     }
 
-    /// When [`Freeze::next`] must be called again, even if no event occurs.
+    /// When [`Freeze::advance`] must be called again, even if no event occurs.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.began.map(|began| began.at + FREEZE_TIMEOUT).or(self.not_before)
     }
@@ -53,7 +53,7 @@ impl Freeze {
     /// Pauses or resumes metadata changes for a mode switch. Once the target store has all of
     /// `committed`, returns the record that commits the switch. `idle` means that no other commit
     /// is in flight.
-    pub(crate) fn next(
+    pub(crate) fn advance(
         &mut self,
         committed: &Snapshot,
         idle: bool,
@@ -74,8 +74,8 @@ impl Freeze {
         self.not_before = self.not_before.filter(|at| now < *at);
         match self.began {
             None if self.not_before.is_some() => return None,
-            None if is_close(confirmed, position, &committed.image, &state.prepared) => {
-                Step::Frozen.reached(mode.generation + 1);
+            None if is_nearly_ready(confirmed, position, &committed.image, &state.prepared) => {
+                Step::Frozen.log_reached(mode.generation + 1);
                 self.began = Some(FreezeStart { at: now, wall_ms });
             }
             None => return None,
@@ -91,32 +91,37 @@ impl Freeze {
         }
         let decided = (position, committed.image.fingerprint.value());
         let left_at_ms = self.began?.wall_ms;
-        successor(mode, &decided, confirmed.filter(|_| idle), left_at_ms)
+        switch_commit_record(mode, &decided, confirmed.filter(|_| idle), left_at_ms)
     }
 }
 
 /// Returns the unfenced brokers that would be fenced if the mode switch completed now, or `None` if
 /// this controller has not opened the target store yet.
-pub(crate) fn unprepared(image: &ClusterImage, prepared: &Prepared) -> Option<Vec<BrokerId>> {
+pub(crate) fn unprepared_brokers(
+    image: &ClusterImage,
+    prepared: &BrokerReadiness,
+) -> Option<Vec<BrokerId>> {
     let unfenced = image.brokers.values().filter(|broker| !broker.fenced).map(|broker| broker.id);
     match prepared {
-        Prepared::Unknown => None,
-        Prepared::All => Some(Vec::new()),
-        Prepared::Only(brokers) => Some(unfenced.filter(|id| !brokers.contains(id)).collect()),
+        BrokerReadiness::Unknown => None,
+        BrokerReadiness::All => Some(Vec::new()),
+        BrokerReadiness::Only(brokers) => {
+            Some(unfenced.filter(|id| !brokers.contains(id)).collect())
+        }
     }
 }
 
 /// Whether a mode switch is nearly ready to commit: the target store has almost all the metadata,
 /// and no broker would be fenced by the switch.
-fn is_close(
-    confirmed: Option<&Confirmation>,
+fn is_nearly_ready(
+    confirmed: Option<&CopyConfirmation>,
     position: Position,
     image: &ClusterImage,
-    prepared: &Prepared,
+    prepared: &BrokerReadiness,
 ) -> bool {
     let Some(confirmed) = confirmed else { return false };
     let (copied, _) = confirmed.holds;
     copied.epoch == position.epoch
         && position.offset - copied.offset.min(position.offset) <= LAG_COMMITS_MAX
-        && unprepared(image, prepared).is_some_and(|brokers| brokers.is_empty())
+        && unprepared_brokers(image, prepared).is_some_and(|brokers| brokers.is_empty())
 }

@@ -22,8 +22,8 @@ mod source_image;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use metadata::switch::Hint;
-use metadata::target::Contents;
+use metadata::switch::StoreHint;
+use metadata::target::TargetContents;
 use metadata::{ClusterImage, Store};
 use tonic::service::Routes;
 
@@ -37,36 +37,40 @@ pub use progress::Progress;
 /// Opens metadata stores, and persists the hint: a controller's note of which store holds the
 /// metadata, and of any switch target.
 #[async_trait]
-pub trait Stores: Send + Sync + 'static {
+pub trait StoreProvider: Send + Sync + 'static {
     /// Opens a metadata store. `generation` is its number in the cluster's sequence of stores. An
     /// error gives the cause and the remedy.
     async fn open(&self, store: &Store, generation: u32) -> Result<Arc<dyn Quorum>, StoreError>;
 
     /// Returns the description of a new raft quorum whose only voter is this controller.
-    fn alone(&self) -> Store;
+    fn single_voter_store(&self) -> Store;
 
     /// Checks that a cluster could switch to this store, without modifying it.
     async fn check(&self, store: &Store) -> Result<(), StoreError>;
 
     /// Reads the contents of a store without opening or modifying it.
-    async fn inspect(&self, store: &Store) -> Result<Contents, StoreError>;
+    async fn inspect(&self, store: &Store) -> Result<TargetContents, StoreError>;
 
     /// Checks that a store of this kind can hold all the metadata in `image`.
-    async fn fits(&self, store: &Store, image: Arc<ClusterImage>) -> Result<(), StoreError>;
+    async fn check_image_fits(
+        &self,
+        store: &Store,
+        image: Arc<ClusterImage>,
+    ) -> Result<(), StoreError>;
 
     /// Deletes the SCRAM credentials from the old metadata store after a mode switch.
     async fn remove_credentials(&self, _left: &Store, _generation: u32) {}
 
     /// Persists `hint`, which names the metadata stores to open at the next start. The file is
     /// synced before this returns.
-    async fn remember(&self, hint: &Hint) -> Result<(), StoreError>;
+    async fn persist_hint(&self, hint: &StoreHint) -> Result<(), StoreError>;
 
     /// The ephemeral znodes that brokers must hold while the cluster uses this metadata store.
-    fn znodes(&self, store: &Store) -> Vec<ZnodeLease>;
+    fn broker_lease_znodes(&self, store: &Store) -> Vec<ZnodeLease>;
 
     /// The gRPC services between controllers, which do not depend on which stores are open.
     fn routes(&self) -> Routes;
 
     /// The `host:port` of each controller in the configuration.
-    fn controllers(&self) -> Vec<String>;
+    fn controller_endpoints(&self) -> Vec<String>;
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use metadata::identity::Conflict;
-use metadata::switch::Hint;
+use metadata::switch::StoreHint;
 use metadata::{
     BrokerId, ClusterImage, CommitError, ControllerEpoch, ControllerId, Leadership, MetadataStore,
     ModeRecord, Offset, Position, Record, Store,
@@ -28,11 +28,11 @@ use uuid::Uuid;
 use grpc::{Leases, ZnodeLease};
 
 use self::event_loop::EventLoop;
-use super::Stores;
+use super::StoreProvider;
 use super::progress::Progress;
 use crate::peers::Peers;
 use crate::quorum::{Quorum, QuorumChange, QuorumState, StoreError};
-use crate::watch::Publication;
+use crate::watch::MetadataPublisher;
 
 /// How long a starting controller waits for its peers to say which store holds the metadata.
 const PEER_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -46,28 +46,27 @@ struct Inner {
     me: ControllerId,
     /// The factory that opens metadata stores. `None` if the process uses a single store for its
     /// whole lifetime.
-    stores: Option<Arc<dyn Stores>>,
+    stores: Option<Arc<dyn StoreProvider>>,
     state: watch::Sender<State>,
     leadership: watch::Sender<Leadership>,
     lease_holders: watch::Sender<Option<BTreeSet<BrokerId>>>,
     progress: Arc<Progress>,
     /// The latest request from `janus mode recover`: which metadata store to use, and which older
     /// stores to abandon.
-    requested_hint: watch::Sender<Option<Hint>>,
+    requested_hint: watch::Sender<Option<StoreHint>>,
 }
 
 /// The open metadata stores, kept in one value so that they are updated atomically.
 struct State {
     /// Which store holds the metadata, and which one is the target of a switch.
-    hint: Hint,
-    home: Arc<Opened>,
-    target: Option<Arc<Opened>>,
+    hint: StoreHint,
+    home: Arc<OpenStore>,
+    target: Option<Arc<OpenStore>>,
     /// Whether the peers have been asked which store holds the metadata since this process started.
     peers_queried: bool,
 }
 
-/// An open metadata store.
-pub(crate) struct Opened {
+pub(crate) struct OpenStore {
     pub(crate) store: Store,
     /// The store's generation number, which increases with every mode switch or recovery.
     pub(crate) generation: u32,
@@ -79,7 +78,7 @@ pub(crate) struct Opened {
     closing: AtomicBool,
 }
 
-impl Opened {
+impl OpenStore {
     fn new(store: Store, generation: u32, quorum: Arc<dyn Quorum>) -> Arc<Self> {
         let (written, closing) = (Mutex::default(), AtomicBool::new(false));
         Arc::new(Self { store, generation, quorum, written, closing })
@@ -97,10 +96,10 @@ impl Opened {
 
 impl StoreMultiplexer {
     /// Creates a multiplexer that uses a single store for the lifetime of the process.
-    pub fn fixed(me: ControllerId, quorum: Arc<dyn Quorum>) -> Self {
+    pub fn with_single_store(me: ControllerId, quorum: Arc<dyn Quorum>) -> Self {
         let home = Store::Raft { group: Uuid::nil(), voters: Vec::new() };
         let generation = quorum.store().leadership().borrow().epoch.generation;
-        let hint = Hint { generation, home, target: None, lost_before: 0 };
+        let hint = StoreHint { generation, home, target: None, lost_before: 0 };
         Self::start(me, None, hint, quorum)
     }
 
@@ -108,8 +107,8 @@ impl StoreMultiplexer {
     /// ZooKeeper and raft. `home` is the current store, already open.
     pub fn new(
         me: ControllerId,
-        stores: Arc<dyn Stores>,
-        hint: Hint,
+        stores: Arc<dyn StoreProvider>,
+        hint: StoreHint,
         home: Arc<dyn Quorum>,
     ) -> Self {
         Self::start(me, Some(stores), hint, home)
@@ -117,13 +116,13 @@ impl StoreMultiplexer {
 
     fn start(
         me: ControllerId,
-        stores: Option<Arc<dyn Stores>>,
-        hint: Hint,
+        stores: Option<Arc<dyn StoreProvider>>,
+        hint: StoreHint,
         quorum: Arc<dyn Quorum>,
     ) -> Self {
         let leadership = *quorum.store().leadership().borrow();
         let lease_holders = quorum.lease_holders().map(|live| live.borrow().clone());
-        let home = Opened::new(hint.home.clone(), hint.generation, quorum);
+        let home = OpenStore::new(hint.home.clone(), hint.generation, quorum);
         Self(Arc::new(Inner {
             me,
             stores,
@@ -139,11 +138,11 @@ impl StoreMultiplexer {
         &self.0.progress
     }
 
-    pub(crate) fn stores(&self) -> Option<&Arc<dyn Stores>> {
+    pub(crate) fn stores(&self) -> Option<&Arc<dyn StoreProvider>> {
         self.0.stores.as_ref()
     }
 
-    pub(crate) fn hint(&self) -> Hint {
+    pub(crate) fn hint(&self) -> StoreHint {
         self.0.state.borrow().hint.clone()
     }
 
@@ -156,26 +155,26 @@ impl StoreMultiplexer {
     /// Returns the liveness settings for brokers: `base`, plus the ephemeral znodes that they must
     /// create in the current metadata store and in the target store of any mode switch.
     pub(crate) fn leases(&self, base: &Leases, image: &ClusterImage) -> Leases {
-        let mut leases = Leases { znodes: self.znodes(), ..base.clone() };
+        let mut leases = Leases { znodes: self.broker_lease_znodes(), ..base.clone() };
         let next = image.mode.as_ref().and_then(|mode| mode.next.as_ref());
         if let (Some(stores), Some(next)) = (&self.0.stores, next) {
             let ahead = |it| ZnodeLease { counts: Some(false), ..it };
-            leases.znodes.extend(stores.znodes(next).into_iter().map(ahead));
+            leases.znodes.extend(stores.broker_lease_znodes(next).into_iter().map(ahead));
         }
         leases
     }
 
-    pub(crate) fn home(&self) -> Arc<Opened> {
+    pub(crate) fn current_store(&self) -> Arc<OpenStore> {
         self.0.state.borrow().home.clone()
     }
 
-    pub(crate) fn target(&self) -> Option<Arc<Opened>> {
+    pub(crate) fn target_store(&self) -> Option<Arc<OpenStore>> {
         self.0.state.borrow().target.clone()
     }
 
     /// Makes this controller open the metadata stores in `hint`, which a metadata recovery has
     /// chosen. The other controllers find out when they query this controller.
-    pub(crate) fn move_to(&self, hint: Hint) {
+    pub(crate) fn switch_to_recovered_store(&self, hint: StoreHint) {
         self.0.requested_hint.send_replace(Some(hint));
     }
 
@@ -183,7 +182,7 @@ impl StoreMultiplexer {
     /// `lost_before`. The change is on disk before this returns.
     pub(crate) async fn abandon_stores(&self, lost_before: u32) {
         let mut states = self.0.state.subscribe();
-        self.move_to(Hint { lost_before, ..self.hint() });
+        self.switch_to_recovered_store(StoreHint { lost_before, ..self.hint() });
         states
             .wait_for(|it| it.hint.lost_before >= lost_before)
             .await
@@ -192,7 +191,7 @@ impl StoreMultiplexer {
 
     /// Opens and closes metadata stores as mode switches and recoveries require. Returns only if
     /// the current store stops unexpectedly.
-    pub(crate) async fn run(&self, peers: &Peers, publication: &Arc<Publication>) {
+    pub(crate) async fn run(&self, peers: &Peers, publication: &Arc<MetadataPublisher>) {
         EventLoop::new(self, peers, publication).run().await;
     }
 }
@@ -210,7 +209,7 @@ impl MetadataStore for StoreMultiplexer {
             let mut states = self.0.state.subscribe();
             timeout(PEER_QUERY_TIMEOUT, states.wait_for(|it| it.peers_queried)).await.ok();
         }
-        let home = self.home();
+        let home = self.current_store();
         let led = home.quorum.store().leadership().borrow().epoch;
         // Do not load the old metadata store if a mode switch away from it is already committed.
         // Loading it would delay the new store's leader, which reads the old store to verify the
@@ -226,7 +225,7 @@ impl MetadataStore for StoreMultiplexer {
             _ => home.quorum.store().load().await?,
         };
         let mode = image.mode.as_deref();
-        if self.0.stores.is_some() && !self.hint().serves(mode) {
+        if self.0.stores.is_some() && !self.hint().is_store_serving(mode) {
             let generation = mode.map_or(home.generation, |mode| mode.generation);
             let current = ControllerEpoch { generation, term: 0 };
             return Err(CommitError::Fenced { ours: led, current });
@@ -235,11 +234,11 @@ impl MetadataStore for StoreMultiplexer {
     }
 
     fn conflict(&self) -> Option<Conflict> {
-        self.home().quorum.store().conflict()
+        self.current_store().quorum.store().conflict()
     }
 
     fn recent(&self) -> Vec<(Offset, ClusterImage)> {
-        self.home().quorum.store().recent()
+        self.current_store().quorum.store().recent()
     }
 
     async fn commit(
@@ -247,7 +246,7 @@ impl MetadataStore for StoreMultiplexer {
         epoch: ControllerEpoch,
         records: &[Record],
     ) -> Result<Offset, CommitError> {
-        let home = self.home();
+        let home = self.current_store();
         home.quorum.store().commit(epoch, records).await
     }
 }
@@ -259,44 +258,47 @@ impl Quorum for StoreMultiplexer {
     }
 
     async fn read(&self) -> Result<(Position, ClusterImage), StoreError> {
-        let home = self.home();
+        let home = self.current_store();
         home.quorum.read().await
     }
 
     fn state(&self) -> QuorumState {
-        self.home().quorum.state()
+        self.current_store().quorum.state()
     }
 
     fn divergence(&self) -> Option<Conflict> {
-        self.home().quorum.divergence()
+        self.current_store().quorum.divergence()
     }
 
     async fn transfer_leadership(&self, to: Option<ControllerId>) -> Result<(), StoreError> {
-        let home = self.home();
+        let home = self.current_store();
         home.quorum.transfer_leadership(to).await
     }
 
-    async fn change(&self, change: QuorumChange) -> Result<(), StoreError> {
-        let home = self.home();
-        home.quorum.change(change).await
+    async fn change_voters(&self, change: QuorumChange) -> Result<(), StoreError> {
+        let home = self.current_store();
+        home.quorum.change_voters(change).await
     }
 
     fn mode(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
-        self.home().quorum.mode()
+        self.current_store().quorum.mode()
     }
 
-    fn znodes(&self) -> Vec<ZnodeLease> {
-        self.home().quorum.znodes()
+    fn broker_lease_znodes(&self) -> Vec<ZnodeLease> {
+        self.current_store().quorum.broker_lease_znodes()
     }
 
     fn routes(&self) -> Routes {
-        self.0.stores.as_ref().map_or_else(|| self.home().quorum.routes(), |it| it.routes())
+        self.0
+            .stores
+            .as_ref()
+            .map_or_else(|| self.current_store().quorum.routes(), |it| it.routes())
     }
 
     async fn close(&self) {
-        if let Some(target) = self.target() {
+        if let Some(target) = self.target_store() {
             target.close().await;
         }
-        self.home().close().await;
+        self.current_store().close().await;
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard};
 
-use metadata::switch::Confirmation;
+use metadata::switch::CopyConfirmation;
 use metadata::{BrokerId, ModeRecord};
 use tokio::sync::watch;
 
@@ -20,7 +20,7 @@ pub(crate) enum Step {
 
 impl Step {
     /// Logs that a mode switch has reached this step. `generation` numbers its target store.
-    pub(crate) fn reached(self, generation: u32) {
+    pub(crate) fn log_reached(self, generation: u32) {
         let what = match self {
             Self::Planned => "planned: every controller opens the target store",
             Self::Copying => {
@@ -41,7 +41,7 @@ impl Step {
 #[derive(Debug, Default)]
 pub struct Progress {
     state: watch::Sender<State>,
-    report: Mutex<Report>,
+    report: Mutex<SwitchStatus>,
 }
 
 /// The mode switch state from which the active controller decides when to commit the switch.
@@ -49,14 +49,14 @@ pub struct Progress {
 pub(crate) struct State {
     /// The latest confirmation from the target store's leader of how far it has copied the
     /// metadata.
-    pub(crate) confirmed: Option<Confirmation>,
-    pub(crate) prepared: Prepared,
-    pub(crate) leaving: Leaving,
+    pub(crate) confirmed: Option<CopyConfirmation>,
+    pub(crate) prepared: BrokerReadiness,
+    pub(crate) leaving: SwitchCommitState,
 }
 
 /// Which brokers are ready for a mode switch, and so would not be fenced if it completed now.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Prepared {
+pub(crate) enum BrokerReadiness {
     /// Readiness is unknown, because this controller has not opened the target store yet.
     #[default]
     Unknown,
@@ -68,7 +68,7 @@ pub(crate) enum Prepared {
 
 /// Whether this controller has written the record that commits a mode switch to the source store.
 #[derive(Clone, Debug, Default)]
-pub(crate) enum Leaving {
+pub(crate) enum SwitchCommitState {
     #[default]
     No,
     /// The record that commits the mode switch is being written, and the outcome is not known yet.
@@ -79,7 +79,7 @@ pub(crate) enum Leaving {
 
 /// The status of a switch, for operators.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Report {
+pub(crate) struct SwitchStatus {
     pub(crate) records_copied: u64,
     pub(crate) problem: String,
     /// The generation (sequence number) of the metadata store that this controller has just
@@ -98,38 +98,39 @@ impl Progress {
         self.state.subscribe()
     }
 
-    pub(crate) fn confirm(&self, confirmed: Confirmation) {
+    pub(crate) fn record_confirmation(&self, confirmed: CopyConfirmation) {
         self.state.send_modify(|state| state.confirmed = Some(confirmed));
     }
 
-    pub(crate) fn set_prepared(&self, prepared: Prepared) {
+    pub(crate) fn set_broker_readiness(&self, prepared: BrokerReadiness) {
         self.state.send_if_modified(|state| {
             std::mem::replace(&mut state.prepared, prepared.clone()) != prepared
         });
     }
 
-    pub(crate) fn set_leaving(&self, leaving: Leaving) {
+    pub(crate) fn set_commit_state(&self, leaving: SwitchCommitState) {
         self.state.send_modify(|state| state.leaving = leaving);
     }
 
     /// Returns the record with which this controller committed a mode switch, if it did. Waits if
     /// that record is still being written.
-    pub(crate) async fn left(&self) -> Option<ModeRecord> {
+    pub(crate) async fn committed_switch_record(&self) -> Option<ModeRecord> {
         let mut state = self.subscribe();
-        let known = state.wait_for(|state| !matches!(state.leaving, Leaving::Unknown)).await;
+        let known =
+            state.wait_for(|state| !matches!(state.leaving, SwitchCommitState::Unknown)).await;
         match &known.ok()?.leaving {
-            Leaving::Left(mode) => Some(mode.clone()),
-            Leaving::No | Leaving::Unknown => None,
+            SwitchCommitState::Left(mode) => Some(mode.clone()),
+            SwitchCommitState::No | SwitchCommitState::Unknown => None,
         }
     }
 
-    pub(crate) fn report(&self) -> MutexGuard<'_, Report> {
+    pub(crate) fn report(&self) -> MutexGuard<'_, SwitchStatus> {
         locks::lock(&self.report)
     }
 
     /// Records that this controller has started serving from the target store of a mode switch. The
     /// next response to a command marks the end of the pause in metadata changes.
-    pub(crate) fn take_over(&self, generation: u32) {
+    pub(crate) fn record_takeover(&self, generation: u32) {
         self.report().taken_over = Some(generation);
     }
 

@@ -28,13 +28,13 @@ pub(super) struct SourceImage {
 
 impl SourceImage {
     /// Prepares for a new metadata stream by discarding any partly received update.
-    pub(super) fn begin(&mut self) {
+    pub(super) fn discard_partial_update(&mut self) {
         self.records.clear();
         self.full = false;
     }
 
     /// Adds a batch, and returns whether it completes an update.
-    pub(super) fn take(&mut self, batch: &MetadataBatch) -> Result<bool, StreamError> {
+    pub(super) fn add_batch(&mut self, batch: &MetadataBatch) -> Result<bool, StreamError> {
         self.full |= batch.full;
         self.records.extend(codec::decode_records(&batch.records)?);
         if !batch.last {

@@ -43,7 +43,7 @@ fn decide(image: &ClusterImage, command: &Command) -> (Vec<Record>, Outcome) {
 }
 
 /// Returns the commits into which a batch is split, in order.
-fn parts(batch: &mut Batch) -> Vec<Commit> {
+fn split_into_commits(batch: &mut Batch) -> Vec<Commit> {
     let rest = &mut batch.rest;
     std::iter::successors(batch.commit.take(), |before| rest.next(&before.image)).collect()
 }
@@ -59,7 +59,7 @@ fn commands_see_each_others_effects() {
     let mut queue = VecDeque::from([first, second]);
     let mut batch =
         Batch::assemble(&ClusterImage::default(), &mut queue, BATCH_COMMANDS_MAX, decide);
-    let parts = parts(&mut batch);
+    let parts = split_into_commits(&mut batch);
     assert_eq!(parts[0].image.features["a"].level, 3);
     assert_eq!(parts.len(), 1);
 
@@ -101,7 +101,7 @@ fn a_command_that_does_not_fit_waits_for_the_next_batch() {
     let mut queue = VecDeque::from([first, second]);
     let mut batch =
         Batch::assemble(&ClusterImage::default(), &mut queue, BATCH_COMMANDS_MAX, decide);
-    let parts = parts(&mut batch);
+    let parts = split_into_commits(&mut batch);
     assert_eq!((parts.len(), batch.finished.len(), queue.len()), (1, 1, 1));
     assert!(size(&parts[0].records) <= BATCH_BYTES_MAX);
     assert!(parts[0].image.features.keys().all(|name| name.starts_with('a')));
@@ -113,7 +113,7 @@ fn a_command_larger_than_a_batch_is_committed_in_ordered_parts() {
     let mut queue = VecDeque::from([request]);
     let mut batch =
         Batch::assemble(&ClusterImage::default(), &mut queue, BATCH_COMMANDS_MAX, decide);
-    let parts = parts(&mut batch);
+    let parts = split_into_commits(&mut batch);
     assert!(parts.len() > 2);
     assert!(parts.iter().all(|part| size(&part.records) <= BATCH_BYTES_MAX));
     let all: Vec<Record> = parts.iter().flat_map(|it| it.records.clone()).collect();

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use crate::support::{CLUSTER, create_topic, listener, registration};
 use controller_core::batch::Request;
-use controller_core::driver::{Balance, Driver, ForeignStore, Options};
+use controller_core::driver::{ClusterIdMismatch, Driver, LeaderBalanceOptions, Options};
 use controller_core::heartbeat::Heartbeats;
 use controller_core::identity::StoreGuard;
-use controller_core::liveness::Beat;
-use controller_core::watch::{Connections, Publication, Snapshot};
+use controller_core::liveness::Heartbeat;
+use controller_core::watch::{Connections, MetadataPublisher, Snapshot};
 use metadata::control::Election;
 use metadata::memory::MemoryStore;
 use metadata::{
@@ -24,12 +24,12 @@ use tokio::time::{Instant, sleep};
 const SESSION: Duration = Duration::from_secs(9);
 const INTERVAL: Duration = Duration::from_secs(2);
 
-struct Running {
+struct RunningDriver {
     store: Arc<MemoryStore>,
     requests: mpsc::Sender<Request>,
     heartbeats: Arc<Heartbeats>,
-    publication: Arc<Publication>,
-    task: JoinHandle<Result<(), ForeignStore>>,
+    publication: Arc<MetadataPublisher>,
+    task: JoinHandle<Result<(), ClusterIdMismatch>>,
 }
 
 fn options(id: ControllerId) -> Options {
@@ -41,9 +41,9 @@ fn start(
     store: &Arc<MemoryStore>,
     options: Options,
     live: Option<watch::Receiver<BTreeSet<BrokerId>>>,
-) -> Running {
+) -> RunningDriver {
     let heartbeats = Arc::new(Heartbeats::new(SESSION, INTERVAL, watch::channel(None).1));
-    let publication = Arc::new(Publication::default());
+    let publication = Arc::new(MetadataPublisher::default());
     let (requests, receiver) = mpsc::channel(16);
     let driver = Driver {
         bootstrap: Default::default(),
@@ -51,7 +51,7 @@ fn start(
         store: store.clone(),
         requests: receiver,
         urgent: mpsc::channel(1).1,
-        live: live.unwrap_or_else(|| heartbeats.live()),
+        live: live.unwrap_or_else(|| heartbeats.live_brokers()),
         heartbeats: heartbeats.clone(),
         connections: Connections::default(),
         publication: publication.clone(),
@@ -62,15 +62,15 @@ fn start(
         switch: Arc::default(),
     };
     let (store, task) = (store.clone(), tokio::spawn(driver.run()));
-    Running { store, requests, heartbeats, publication, task }
+    RunningDriver { store, requests, heartbeats, publication, task }
 }
 
-impl Running {
+impl RunningDriver {
     fn elect(&self) -> ControllerEpoch {
         self.store.elect(101)
     }
 
-    async fn until(&self, wanted: impl Fn(&ClusterImage) -> bool) -> Snapshot {
+    async fn wait_for_image(&self, wanted: impl Fn(&ClusterImage) -> bool) -> Snapshot {
         let mut published = self.publication.subscribe();
         let snapshot = published
             .wait_for(|it| it.as_ref().is_some_and(|it| wanted(&it.image)))
@@ -87,20 +87,20 @@ impl Running {
     }
 
     /// Registers a broker and unfences it. Returns its epoch.
-    async fn serve(&self, id: BrokerId) -> i64 {
+    async fn register_and_unfence(&self, id: BrokerId) -> i64 {
         let listeners = vec![listener("PLAINTEXT", "localhost", 9091 + id as u16)];
         let registration = registration(id, Uuid::from_u128(id as u128), listeners);
         let records = self.submit(Command::RegisterBroker(registration)).await.unwrap();
         let Some(Record::Broker(broker)) = records.last() else { panic!("{records:?}") };
-        self.beat(id, broker.epoch);
+        self.send_heartbeat(id, broker.epoch);
         let epoch = broker.epoch;
         self.submit(Command::UnfenceBroker { id, epoch }).await.unwrap();
         epoch
     }
 
-    fn beat(&self, id: BrokerId, broker_epoch: i64) {
+    fn send_heartbeat(&self, id: BrokerId, broker_epoch: i64) {
         let published = self.publication.current().unwrap();
-        let beat = Beat {
+        let beat = Heartbeat {
             id,
             broker_epoch,
             applied: Some(published.offset),
@@ -108,7 +108,7 @@ impl Running {
             want_shutdown: false,
             read_only: false,
         };
-        self.heartbeats.beat(&beat, published.offset);
+        self.heartbeats.record_heartbeat(&beat, published.offset);
     }
 }
 
@@ -126,7 +126,7 @@ async fn the_first_controller_forms_the_cluster() {
     assert!(running.publication.current().is_none());
     let epoch = running.elect();
     let formed = running
-        .until(|image| image.cluster_id.is_some() && image.controllers.contains_key(&101))
+        .wait_for_image(|image| image.cluster_id.is_some() && image.controllers.contains_key(&101))
         .await;
     assert_eq!(formed.epoch, epoch);
     assert_eq!(formed.image.cluster_id.as_deref(), Some(CLUSTER));
@@ -136,7 +136,7 @@ async fn the_first_controller_forms_the_cluster() {
     running.store.depose();
     running.publication.subscribe().wait_for(Option::is_none).await.unwrap();
     let again = running.elect();
-    let found = running.until(|image| image.lineage != formed.image.lineage).await;
+    let found = running.wait_for_image(|image| image.lineage != formed.image.lineage).await;
     assert_eq!((found.epoch, found.offset), (again, formed.offset + 1));
     assert_eq!(found.image.hash(), formed.image.hash());
     let offset = running.store.load().await.unwrap().0;
@@ -161,14 +161,14 @@ async fn another_clusters_store_is_not_touched() {
 async fn a_session_ends_nine_seconds_after_the_last_heartbeat() {
     let running = start(&Arc::new(MemoryStore::new(1)), options(101), None);
     running.elect();
-    running.until(|_| true).await;
-    let epoch = running.serve(1).await;
+    running.wait_for_image(|_| true).await;
+    let epoch = running.register_and_unfence(1).await;
     let started = Instant::now();
     for _ in 0..10 {
         sleep(INTERVAL).await;
-        running.beat(1, epoch);
+        running.send_heartbeat(1, epoch);
     }
-    let fenced = running.until(|image| is_fenced(image, 1)).await;
+    let fenced = running.wait_for_image(|image| is_fenced(image, 1)).await;
     let silent_for = started.elapsed() - 10 * INTERVAL;
     // Expect the broker to be fenced one heartbeat interval after its session timeout, because the
     // controller extends sessions while no broker is sending heartbeats.
@@ -182,15 +182,15 @@ async fn a_new_controller_gives_brokers_their_whole_session() {
     let store = Arc::new(MemoryStore::new(1));
     let running = start(&store, options(101), None);
     running.elect();
-    running.until(|_| true).await;
-    running.serve(1).await;
+    running.wait_for_image(|_| true).await;
+    running.register_and_unfence(1).await;
     sleep(SESSION - Duration::from_millis(1)).await;
     let next = start(&store, options(102), None);
     store.elect(102);
-    next.until(|image| !is_fenced(image, 1)).await;
+    next.wait_for_image(|image| !is_fenced(image, 1)).await;
     assert!(running.publication.current().is_none());
     let took_over = Instant::now();
-    next.until(|image| is_fenced(image, 1)).await;
+    next.wait_for_image(|image| is_fenced(image, 1)).await;
     assert!(took_over.elapsed() >= SESSION - Duration::from_millis(1));
 }
 
@@ -200,13 +200,13 @@ async fn brokers_outside_the_live_set_are_fenced() {
     let (live, receiver) = watch::channel(BTreeSet::from([1, 2, 3]));
     let running = start(&store, options(101), Some(receiver.clone()));
     running.elect();
-    running.until(|_| true).await;
+    running.wait_for_image(|_| true).await;
     for id in [1, 2, 3] {
-        running.serve(id).await;
+        running.register_and_unfence(id).await;
     }
     running.submit(create_topic("orders", vec![1, 2])).await.unwrap();
     assert!(live.send_if_modified(|live| live.remove(&1)));
-    let image = running.until(|image| is_fenced(image, 1)).await.image;
+    let image = running.wait_for_image(|image| is_fenced(image, 1)).await.image;
     assert_eq!(leader(&image, "orders"), Some(2));
     assert!(!is_fenced(&image, 2));
 
@@ -217,7 +217,7 @@ async fn brokers_outside_the_live_set_are_fenced() {
     let next = start(&store, options(102), Some(receiver));
     let started = Instant::now();
     store.elect(102);
-    let image = next.until(|image| is_fenced(image, 2)).await.image;
+    let image = next.wait_for_image(|image| is_fenced(image, 2)).await.image;
     assert_eq!(started.elapsed(), Duration::ZERO);
     assert_eq!((leader(&image, "orders"), is_fenced(&image, 3)), (None, false));
 
@@ -226,29 +226,29 @@ async fn brokers_outside_the_live_set_are_fenced() {
     assert!(live.send_if_modified(|live| live.remove(&2)));
     let epoch = image.brokers[&2].epoch;
     next.submit(Command::UnfenceBroker { id: 2, epoch }).await.unwrap();
-    next.until(|image| is_fenced(image, 2)).await;
+    next.wait_for_image(|image| is_fenced(image, 2)).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn leaders_are_rebalanced_five_seconds_after_takeover_and_then_periodically() {
     let interval = Duration::from_secs(300);
-    let balance = Some(Balance { interval, imbalance_percentage: 10 });
+    let balance = Some(LeaderBalanceOptions { interval, imbalance_percentage: 10 });
     let options = Options { balance, ..options(101) };
     let (_live, receiver) = watch::channel(BTreeSet::from([1, 2]));
     let running = start(&Arc::new(MemoryStore::new(1)), options, Some(receiver));
     let started = Instant::now();
     running.elect();
-    running.until(|_| true).await;
-    let first = running.serve(1).await;
-    running.serve(2).await;
+    running.wait_for_image(|_| true).await;
+    let first = running.register_and_unfence(1).await;
+    running.register_and_unfence(2).await;
     running.submit(create_topic("orders", vec![1, 2])).await.unwrap();
 
     for at in [Duration::from_secs(5), Duration::from_secs(5) + interval] {
         running.submit(Command::FenceBroker { id: 1, epoch: first }).await.unwrap();
         running.submit(Command::UnfenceBroker { id: 1, epoch: first }).await.unwrap();
-        let image = running.until(|image| leader(image, "orders") == Some(2)).await.image;
-        rejoin(&running, &image).await;
-        running.until(|image| leader(image, "orders") == Some(1)).await;
+        let image = running.wait_for_image(|image| leader(image, "orders") == Some(2)).await.image;
+        rejoin_isr(&running, &image).await;
+        running.wait_for_image(|image| leader(image, "orders") == Some(1)).await;
         assert_eq!(started.elapsed().as_secs(), at.as_secs());
     }
     // A manual election is handled at once, and fails because the preferred replica already leads.
@@ -258,7 +258,7 @@ async fn leaders_are_rebalanced_five_seconds_after_takeover_and_then_periodicall
 }
 
 /// Makes broker 2, the leader, add broker 1 back to the ISR.
-async fn rejoin(running: &Running, image: &ClusterImage) {
+async fn rejoin_isr(running: &RunningDriver, image: &ClusterImage) {
     let partition = image.partition(&Arc::from("orders"), 0).unwrap();
     let isr = [1, 2].map(|id| (id, image.brokers[&id].epoch)).to_vec();
     let alter = Command::AlterPartition(metadata::control::AlterPartition {
@@ -280,8 +280,8 @@ async fn rejoin(running: &Running, image: &ClusterImage) {
 async fn a_record_that_the_store_rejects_fails_only_its_own_command() {
     let running = start(&Arc::new(MemoryStore::new(1)), options(101), None);
     let epoch = running.elect();
-    running.until(|_| true).await;
-    running.serve(1).await;
+    running.wait_for_image(|_| true).await;
+    running.register_and_unfence(1).await;
     running.store.reject_records_above(1000);
     let describe = |name: &str, length: usize| {
         let listeners = vec![listener("PLAINTEXT", &"x".repeat(length), 9092)];
@@ -312,7 +312,7 @@ async fn requests_to_a_standby_are_dropped() {
     running.requests.send(request).await.unwrap();
     assert!(response.await.is_err());
     // The driver stops when all request senders are dropped.
-    let Running { requests, task, .. } = running;
+    let RunningDriver { requests, task, .. } = running;
     drop(requests);
     assert!(task.await.unwrap().is_ok());
 }

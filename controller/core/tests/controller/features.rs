@@ -5,7 +5,7 @@ use metadata::control::UpdateFeatures;
 use metadata::features::{INITIAL, LATEST};
 use metadata::{Command, ControlError, Outcome, Uuid, codec};
 
-use crate::support::{CLUSTER, Ensemble, TestBroker};
+use crate::support::{CLUSTER, TestBroker, TestCluster};
 
 /// Submits commands without the sender's version, as releases before feature levels do.
 async fn submit_raw(broker: &mut TestBroker, commands: Vec<Vec<u8>>) -> Vec<Outcome> {
@@ -28,13 +28,13 @@ fn finalize() -> Command {
 
 #[tokio::test]
 async fn a_cluster_stays_at_the_level_of_its_oldest_server() {
-    let mut ensemble = Ensemble::new();
+    let mut ensemble = TestCluster::new();
     let active = ensemble.start(101).await;
     ensemble.max_level = INITIAL;
     let outdated = ensemble.start(102).await;
     ensemble.elect(&active);
     let mut first = active.broker(1).await;
-    first.serve().await;
+    first.register_and_unfence().await;
     assert_eq!(first.image.feature_levels, None);
     let error = first.submit(finalize()).await.unwrap_err().to_string();
     assert!(error.contains("controller 102 only supports levels up to 1"), "{error}");
@@ -43,7 +43,9 @@ async fn a_cluster_stays_at_the_level_of_its_oldest_server() {
     ensemble.max_level = LATEST;
     let upgraded = ensemble.start(102).await;
     first
-        .until(|it| it.controllers.get(&102).is_some_and(|it| it.endpoint == upgraded.endpoint))
+        .wait_for_image(|it| {
+            it.controllers.get(&102).is_some_and(|it| it.endpoint == upgraded.endpoint)
+        })
         .await;
     let mut second = active.broker(2).await;
     second.try_register().await.unwrap();
@@ -61,18 +63,18 @@ async fn a_cluster_stays_at_the_level_of_its_oldest_server() {
     second.try_register().await.unwrap();
     second.watch().await;
     first.submit(finalize()).await.unwrap();
-    first.until(|image| image.level() == LATEST).await;
+    first.wait_for_image(|image| image.level() == LATEST).await;
     let rejected = register_outdated(&mut second).await;
     assert!(matches!(rejected, Err(ControlError::UnsupportedVersion(_))), "{rejected:?}");
 }
 
 #[tokio::test]
 async fn a_command_of_a_newer_release_fails_alone() {
-    let ensemble = Ensemble::new();
+    let ensemble = TestCluster::new();
     let active = ensemble.start(101).await;
     ensemble.elect(&active);
     let mut broker = active.broker(1).await;
-    broker.serve().await;
+    broker.register_and_unfence().await;
     assert_eq!(broker.image.level(), LATEST);
     let (known, newer) =
         (codec::encode_command(&Command::Reconcile), vec![codec::FORMAT_VERSION + 1, 99]);

@@ -5,25 +5,30 @@ use std::time::Duration;
 
 use grpc::auth::Credentials;
 use grpc::{DescribeQuorumReply, DescribeQuorumRequest, StoreReport};
-use metadata::identity::{ConflictKind, Mark, frame};
+use metadata::identity::{ConflictKind, SeenMetadata, frame};
 use metadata::{Command, MetadataStore, Position, Record, Topic, Uuid};
 use tokio::time::{sleep, timeout};
 
-use crate::support::{CLUSTER, Ensemble, TestBroker, TestController, WAIT_TIMEOUT, create_topic};
+use crate::support::{
+    CLUSTER, TestBroker, TestCluster, TestController, WAIT_TIMEOUT, create_topic,
+};
 
-async fn with_topic() -> (Ensemble, TestController, TestBroker) {
-    let ensemble = Ensemble::new();
+async fn cluster_with_topic() -> (TestCluster, TestController, TestBroker) {
+    let ensemble = TestCluster::new();
     let controller = ensemble.start(101).await;
     ensemble.elect(&controller);
     let mut broker = controller.broker(1).await;
-    broker.serve().await;
+    broker.register_and_unfence().await;
     broker.submit(create_topic("orders", vec![1])).await.unwrap();
     (ensemble, controller, broker)
 }
 
 /// Calls DescribeQuorum as a broker with this id and metadata summary, or as a tool if `from` is
 /// `None`.
-async fn describe(controller: &TestController, from: Option<(i32, &Mark)>) -> DescribeQuorumReply {
+async fn describe(
+    controller: &TestController,
+    from: Option<(i32, &SeenMetadata)>,
+) -> DescribeQuorumReply {
     let request = DescribeQuorumRequest {
         cluster_id: CLUSTER.into(),
         seeks_active: from.is_some(),
@@ -34,7 +39,7 @@ async fn describe(controller: &TestController, from: Option<(i32, &Mark)>) -> De
     client.describe_quorum(request).await.unwrap().into_inner()
 }
 
-async fn halted(controller: &TestController) -> String {
+async fn wait_for_conflict(controller: &TestController) -> String {
     let reported = async {
         loop {
             let reply = describe(controller, None).await;
@@ -48,50 +53,50 @@ async fn halted(controller: &TestController) -> String {
     timeout(WAIT_TIMEOUT, reported).await.expect("the controller reports a conflict")
 }
 
-async fn current_mark(ensemble: &Ensemble) -> Mark {
+async fn current_mark(ensemble: &TestCluster) -> SeenMetadata {
     let (offset, image) = ensemble.store.load().await.unwrap();
-    Mark::of(Position { epoch: ensemble.store.leadership().borrow().epoch, offset }, &image)
+    SeenMetadata::of(Position { epoch: ensemble.store.leadership().borrow().epoch, offset }, &image)
 }
 
 #[tokio::test]
 async fn brokers_with_foreign_disks_stop_a_cluster_only_if_they_outnumber_its_brokers() {
-    let (_ensemble, controller, mut broker) = with_topic().await;
-    let foreign = Mark::of_logs(Vec::new(), [Uuid::from_u128(77)]);
+    let (_ensemble, controller, mut broker) = cluster_with_topic().await;
+    let foreign = SeenMetadata::from_logs(Vec::new(), [Uuid::from_u128(77)]);
     let reply = describe(&controller, Some((2, &foreign))).await;
     assert_eq!((reply.active_id, reply.store_conflict.unwrap().halted), (-1, false));
     broker.submit(create_topic("later", vec![1])).await.unwrap();
-    broker.until(|image| image.topics.contains_key("later")).await;
+    broker.wait_for_image(|image| image.topics.contains_key("later")).await;
     assert_eq!(describe(&controller, None).await.store_rejected_by, ["broker 2"]);
 
     describe(&controller, Some((3, &foreign))).await;
-    assert!(halted(&controller).await.contains("rejected as foreign"));
+    assert!(wait_for_conflict(&controller).await.contains("rejected as foreign"));
 }
 
 #[tokio::test]
-async fn one_broker_that_has_seen_more_stops_this_controller_and_its_successor() {
-    let (ensemble, controller, _broker) = with_topic().await;
+async fn a_broker_with_newer_metadata_halts_this_controller_and_its_successor() {
+    let (ensemble, controller, _broker) = cluster_with_topic().await;
     let mut mark = current_mark(&ensemble).await;
     let offset = mark.position.offset;
     mark.position.offset += 1;
     assert_eq!(describe(&controller, Some((2, &mark))).await.active_id, -1);
-    assert!(halted(&controller).await.contains("reported by broker 2"));
+    assert!(wait_for_conflict(&controller).await.contains("reported by broker 2"));
 
     let standby = ensemble.start(102).await;
-    halted(&standby).await;
+    wait_for_conflict(&standby).await;
     drop(controller);
     ensemble.elect(&standby);
-    assert!(halted(&standby).await.contains("rejected as outdated"));
+    assert!(wait_for_conflict(&standby).await.contains("rejected as outdated"));
     assert_eq!(current_mark(&ensemble).await.position.offset, offset, "nothing was written");
 }
 
 #[tokio::test]
 async fn a_controller_that_only_missed_an_election_serves_when_it_is_elected_again() {
-    let (ensemble, controller, mut broker) = with_topic().await;
+    let (ensemble, controller, mut broker) = cluster_with_topic().await;
     let mut mark = current_mark(&ensemble).await;
     mark.position.epoch.term += 1;
     let reply = describe(&controller, Some((1, &mark))).await;
     assert_eq!((reply.active_id, reply.store_conflict), (-1, None));
-    while broker.update().await.is_some() {}
+    while broker.apply_next_update().await.is_some() {}
     ensemble.store.elect(102);
     ensemble.elect(&controller);
     broker.submit(Command::Reconcile).await.unwrap();
@@ -99,26 +104,26 @@ async fn a_controller_that_only_missed_an_election_serves_when_it_is_elected_aga
 }
 
 /// Copies the metadata of `ensemble` into a new store in a single commit, with `leader` elected.
-async fn copy_of(ensemble: &Ensemble, leader: i32) -> Ensemble {
-    let copy = Ensemble { endpoints: ensemble.endpoints.clone(), ..Ensemble::new() };
+async fn copy_of(ensemble: &TestCluster, leader: i32) -> TestCluster {
+    let copy = TestCluster { endpoints: ensemble.endpoints.clone(), ..TestCluster::new() };
     let (_, image) = ensemble.store.load().await.unwrap();
     copy.store.commit(copy.store.elect(leader), &image.records()).await.unwrap();
     copy
 }
 
 #[tokio::test]
-async fn a_controller_that_knows_no_leader_stops_a_restored_store() {
-    let (ensemble, _newest, mut broker) = with_topic().await;
+async fn a_leaderless_controller_halts_a_store_restored_from_an_old_backup() {
+    let (ensemble, _newest, mut broker) = cluster_with_topic().await;
     let backup = copy_of(&ensemble, 102).await;
     broker.submit(create_topic("later", vec![1])).await.unwrap();
     ensemble.store.depose();
     let restored = backup.start(102).await;
-    assert!(halted(&restored).await.contains("reported by controller 101"));
+    assert!(wait_for_conflict(&restored).await.contains("reported by controller 101"));
 }
 
 #[tokio::test]
 async fn a_standby_whose_replica_has_diverged_stops_the_active_controller() {
-    let (ensemble, active, _broker) = with_topic().await;
+    let (ensemble, active, _broker) = cluster_with_topic().await;
     let replica = copy_of(&ensemble, 101).await;
     let Position { epoch, offset } = current_mark(&ensemble).await.position;
     let other =
@@ -130,40 +135,40 @@ async fn a_standby_whose_replica_has_diverged_stops_the_active_controller() {
         replica.store.commit(epoch, &other).await.unwrap();
     }
     let _standby = replica.start(102).await;
-    assert!(halted(&active).await.contains("reported by controller 102"));
+    assert!(wait_for_conflict(&active).await.contains("reported by controller 102"));
 }
 
 #[tokio::test]
-async fn a_standby_that_rejects_its_leader_reports_it_without_an_active_controller() {
-    let conflict = ConflictKind::Forked.because("the logs differ");
-    let ensemble = Ensemble { divergence: Some(conflict.clone()), ..Ensemble::new() };
-    assert_eq!(halted(&ensemble.start(102).await).await, conflict.to_string());
+async fn a_diverged_standby_reports_the_conflict_without_an_active_controller() {
+    let conflict = ConflictKind::Forked.with_detail("the logs differ");
+    let ensemble = TestCluster { divergence: Some(conflict.clone()), ..TestCluster::new() };
+    assert_eq!(wait_for_conflict(&ensemble.start(102).await).await, conflict.to_string());
 }
 
 #[tokio::test]
-async fn a_standby_that_rejects_its_leader_stops_it_without_a_checkpoint() {
-    let (ensemble, active, _broker) = with_topic().await;
-    let divergence = Some(ConflictKind::Forked.because("the logs differ"));
-    let replica = Ensemble { divergence, ..copy_of(&ensemble, 101).await };
+async fn a_diverged_standby_without_a_checkpoint_halts_the_active_controller() {
+    let (ensemble, active, _broker) = cluster_with_topic().await;
+    let divergence = Some(ConflictKind::Forked.with_detail("the logs differ"));
+    let replica = TestCluster { divergence, ..copy_of(&ensemble, 101).await };
     // Make the standby's store diverge: add a topic in a term that the active controller never saw.
     let other =
         Record::Topic(Topic { name: "other".into(), id: Uuid::from_u128(77), partitions: 0 });
     replica.store.commit(replica.store.elect(101), &[other]).await.unwrap();
     let _standby = replica.start(102).await;
-    assert!(halted(&active).await.contains("reported by controller 102"));
+    assert!(wait_for_conflict(&active).await.contains("reported by controller 102"));
 }
 
 #[tokio::test]
-async fn a_port_that_has_always_refused_is_no_proof_of_death() {
-    let (_ensemble, controller, mut observer) = with_topic().await;
+async fn a_port_that_was_never_reachable_does_not_prove_a_broker_dead() {
+    let (_ensemble, controller, mut observer) = cluster_with_topic().await;
     let (mut firewalled, mut dying) = (controller.broker(2).await, controller.broker(3).await);
     firewalled.listener = None;
-    firewalled.serve().await;
+    firewalled.register_and_unfence().await;
     firewalled.disconnect();
-    dying.serve().await;
-    dying.reached_by(1).await;
-    observer.until(|image| image.is_active(3)).await;
+    dying.register_and_unfence().await;
+    dying.wait_for_probes(1).await;
+    observer.wait_for_image(|image| image.is_active(3)).await;
     drop(dying);
-    observer.until(|image| !image.is_active(3)).await;
+    observer.wait_for_image(|image| !image.is_active(3)).await;
     assert!(observer.image.is_active(2));
 }

@@ -4,7 +4,7 @@ use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::{CLUSTER, Ensemble, TestBroker, TestController, create_topic, submit};
+use crate::support::{CLUSTER, TestBroker, TestCluster, TestController, create_topic, submit};
 use controller_core::batch::BATCH_COMMANDS_MAX;
 use grpc::auth::{Credentials, Role, Secret};
 use grpc::change_quorum_request::Change;
@@ -21,28 +21,28 @@ use tokio::time::timeout;
 use tonic::Code;
 
 /// Returns an ensemble, its active controller 101, and the unfenced broker 1.
-async fn serving() -> (Ensemble, TestController, TestBroker) {
-    let ensemble = Ensemble::new();
+async fn start_cluster() -> (TestCluster, TestController, TestBroker) {
+    let ensemble = TestCluster::new();
     let controller = ensemble.start(101).await;
     ensemble.elect(&controller);
     let mut broker = controller.broker(1).await;
-    broker.serve().await;
+    broker.register_and_unfence().await;
     (ensemble, controller, broker)
 }
 
 #[tokio::test]
 async fn a_broker_registers_catches_up_and_serves() {
-    let ensemble = Ensemble::new();
+    let ensemble = TestCluster::new();
     let controller = ensemble.start(101).await;
     let epoch = ensemble.elect(&controller);
     let mut broker = controller.broker(1).await;
     broker.try_register().await.unwrap();
 
     // The broker is registered, but has not applied any metadata yet.
-    let reply = broker.beat(false, false).await;
+    let reply = broker.send_heartbeat(false, false).await;
     assert!(reply.fenced && !reply.caught_up && !reply.stale_broker_epoch);
     broker.watch().await;
-    let first = broker.update().await.unwrap();
+    let first = broker.apply_next_update().await.unwrap();
     assert!(first.full && first.epoch.unwrap().term == epoch.term);
     let leases = first.leases.unwrap();
     assert_eq!(leases.session_timeout_ms, 3_600_000);
@@ -50,20 +50,20 @@ async fn a_broker_registers_catches_up_and_serves() {
     assert_eq!(broker.image.cluster_id.as_deref(), Some(CLUSTER));
     assert!(broker.image.controllers.contains_key(&101));
 
-    let reply = broker.beat(true, false).await;
+    let reply = broker.send_heartbeat(true, false).await;
     assert!(reply.fenced && reply.caught_up);
-    let reply = broker.beat(false, false).await;
+    let reply = broker.send_heartbeat(false, false).await;
     assert!(!reply.fenced && reply.caught_up);
-    broker.until(|image| !image.brokers[&1].fenced).await;
+    broker.wait_for_image(|image| !image.brokers[&1].fenced).await;
 }
 
 #[tokio::test]
 async fn a_submitter_reads_its_own_writes() {
-    let ensemble = Ensemble::new();
+    let ensemble = TestCluster::new();
     let controller = ensemble.start(101).await;
     let epoch = ensemble.elect(&controller);
     let mut broker = controller.broker(1).await;
-    broker.serve().await;
+    broker.register_and_unfence().await;
 
     let topic = || create_topic("orders", vec![1]);
     let reply = submit(&mut broker.client, &[topic(), topic()]).await.unwrap();
@@ -73,7 +73,7 @@ async fn a_submitter_reads_its_own_writes() {
     assert!(outcomes[0].is_ok());
     assert_eq!(outcomes[1], Err(ControlError::TopicAlreadyExists("orders".into())));
     while broker.at.1 < reply.offset {
-        broker.update().await.unwrap();
+        broker.apply_next_update().await.unwrap();
     }
     assert_eq!(broker.image.topics["orders"].partitions, 1);
 }
@@ -82,7 +82,7 @@ async fn a_submitter_reads_its_own_writes() {
 /// the caller would retry forever.
 #[tokio::test]
 async fn a_topic_with_many_partitions_gets_a_response_and_is_committed_once() {
-    let (_ensemble, _controller, mut broker) = serving().await;
+    let (_ensemble, _controller, mut broker) = start_cluster().await;
     let name = "long-".repeat(49);
     let Command::CreateTopic(mut large) = create_topic(&name, vec![1]) else { unreachable!() };
     large.assignments = vec![vec![1]; 20_000];
@@ -96,7 +96,7 @@ async fn a_topic_with_many_partitions_gets_a_response_and_is_committed_once() {
 
 #[tokio::test]
 async fn another_clusters_requests_are_rejected() {
-    let ensemble = Ensemble::new();
+    let ensemble = TestCluster::new();
     let controller = ensemble.start(101).await;
     ensemble.elect(&controller);
     let mut client = controller.client(Credentials::none()).await;
@@ -125,7 +125,7 @@ async fn another_clusters_requests_are_rejected() {
 
 #[tokio::test]
 async fn a_standby_names_the_active_controller() {
-    let ensemble = Ensemble::new();
+    let ensemble = TestCluster::new();
     let (active, standby) = (ensemble.start(101).await, ensemble.start(102).await);
     let mut broker = standby.broker(1).await;
     let reply = submit(&mut broker.client, &[Command::Reconcile]).await.unwrap();
@@ -135,9 +135,9 @@ async fn a_standby_names_the_active_controller() {
     let reply = submit(&mut broker.client, &[Command::Reconcile]).await.unwrap();
     let not_active = reply.not_active.unwrap();
     assert_eq!((not_active.active_id, not_active.active_endpoint), (101, active.endpoint.clone()));
-    assert_eq!(broker.beat(false, false).await.not_active.unwrap().active_id, 101);
+    assert_eq!(broker.send_heartbeat(false, false).await.not_active.unwrap().active_id, 101);
     broker.watch().await;
-    assert!(broker.update().await.is_none());
+    assert!(broker.apply_next_update().await.is_none());
 
     let reply = broker.client.describe_quorum(DescribeQuorumRequest::default()).await.unwrap();
     let reply = reply.into_inner();
@@ -148,34 +148,34 @@ async fn a_standby_names_the_active_controller() {
     let mut watcher = active.broker(2).await;
     watcher.try_register().await.unwrap();
     watcher.watch().await;
-    watcher.until(|image| image.controllers.contains_key(&102)).await;
+    watcher.wait_for_image(|image| image.controllers.contains_key(&102)).await;
 }
 
 #[tokio::test]
 async fn leadership_moves_when_it_is_asked_to() {
-    let ensemble = Ensemble::new();
+    let ensemble = TestCluster::new();
     let (first, second) = (ensemble.start(101).await, ensemble.start(102).await);
     ensemble.elect(&first);
     let mut broker = first.broker(1).await;
-    broker.serve().await;
+    broker.register_and_unfence().await;
     let request = TransferLeadershipRequest { cluster_id: CLUSTER.into(), to_id: second.id };
     let reply = broker.client.transfer_leadership(request.clone()).await.unwrap();
     assert_eq!(reply.into_inner().not_active, None);
     // The stream ends, and the broker moves to the new controller without being fenced.
-    while broker.update().await.is_some() {}
+    while broker.apply_next_update().await.is_some() {}
     let reply = broker.client.transfer_leadership(request).await.unwrap().into_inner();
     assert_eq!(reply.not_active.unwrap().active_id, 102);
 
     broker.client = second.client(Credentials::none()).await;
     assert!(broker.submit(create_topic("orders", vec![1])).await.is_ok());
     broker.watch().await;
-    broker.until(|image| image.topics.contains_key("orders")).await;
-    assert!(!broker.beat(false, false).await.fenced);
+    broker.wait_for_image(|image| image.topics.contains_key("orders")).await;
+    assert!(!broker.send_heartbeat(false, false).await.fenced);
 }
 
 #[tokio::test]
 async fn voter_changes_require_the_active_controller_and_a_store_with_voters() {
-    let ensemble = Ensemble::new();
+    let ensemble = TestCluster::new();
     let (first, second) = (ensemble.start(101).await, ensemble.start(102).await);
     ensemble.elect(&first);
     let mut broker = second.broker(1).await;
@@ -194,14 +194,14 @@ async fn voter_changes_require_the_active_controller_and_a_store_with_voters() {
 }
 
 #[tokio::test]
-async fn a_deposed_controller_drops_what_is_in_flight() {
-    let ensemble = Ensemble::new();
+async fn a_deposed_controller_drops_in_flight_requests() {
+    let ensemble = TestCluster::new();
     let (old, new) = (ensemble.start(101).await, ensemble.start(102).await);
     ensemble.elect(&old);
     let mut broker = old.broker(1).await;
-    broker.serve().await;
+    broker.register_and_unfence().await;
 
-    let held = ensemble.store.hold().await;
+    let held = ensemble.store.block_commits().await;
     let mut client = broker.client.clone();
     let waiting = tokio::spawn(async move {
         submit(&mut client, &[create_topic("orders", vec![1])]).await.unwrap()
@@ -217,8 +217,8 @@ async fn a_deposed_controller_drops_what_is_in_flight() {
 }
 
 #[tokio::test]
-async fn a_commit_whose_outcome_is_unknown_is_looked_up() {
-    let (ensemble, _controller, mut broker) = serving().await;
+async fn the_controller_reloads_after_a_commit_with_an_unknown_outcome() {
+    let (ensemble, _controller, mut broker) = start_cluster().await;
     for (topic, interruption) in
         [("lost", Interruption::BeforeCommit), ("kept", Interruption::AfterCommit)]
     {
@@ -226,18 +226,18 @@ async fn a_commit_whose_outcome_is_unknown_is_looked_up() {
         let create = create_topic(topic, vec![1]);
         let reply = submit(&mut broker.client, slice::from_ref(&create)).await.unwrap();
         assert!(reply.not_active.is_some());
-        while broker.update().await.is_some() {}
+        while broker.apply_next_update().await.is_some() {}
         // The controller reloads and serves again in the same epoch, and the retry succeeds.
         assert!(broker.submit(create).await.is_ok());
         broker.watch().await;
-        broker.until(|image| image.topics.contains_key(topic)).await;
+        broker.wait_for_image(|image| image.topics.contains_key(topic)).await;
     }
-    assert!(!broker.beat(false, false).await.fenced);
+    assert!(!broker.send_heartbeat(false, false).await.fenced);
 }
 
 #[tokio::test]
 async fn a_full_queue_rejects_requests() {
-    let (ensemble, controller, mut broker) = serving().await;
+    let (ensemble, controller, mut broker) = start_cluster().await;
 
     // Pause tokio's clock, because on a slow machine this test's many calls would delay HTTP/2
     // pings past their timeout. The blocking task keeps the paused clock from auto-advancing.
@@ -245,7 +245,7 @@ async fn a_full_queue_rejects_requests() {
     tokio::task::spawn_blocking(move || ended.recv());
     tokio::time::pause();
 
-    let held = ensemble.store.hold().await;
+    let held = ensemble.store.block_commits().await;
     // Send 800 requests, more than the controller can hold (1 in flight and 512 queued). Use 4
     // connections, because each allows only 256 concurrent calls.
     let mut calls = tokio::task::JoinSet::new();
@@ -260,7 +260,7 @@ async fn a_full_queue_rejects_requests() {
     // The queue is full, so further requests are rejected, but heartbeats still succeed.
     let rejected = calls.join_next().await.unwrap().unwrap().unwrap_err();
     assert_eq!(rejected.code(), Code::ResourceExhausted);
-    assert!(!broker.beat(false, false).await.fenced);
+    assert!(!broker.send_heartbeat(false, false).await.fenced);
     drop(held);
     let mut done = 0;
     while let Some(outcome) = calls.join_next().await {
@@ -280,7 +280,7 @@ async fn a_full_queue_rejects_requests() {
 /// could lock out cluster members.
 #[tokio::test(start_paused = true)]
 async fn a_connection_without_calls_is_closed() {
-    let ensemble = Ensemble::new();
+    let ensemble = TestCluster::new();
     let controller = ensemble.start(101).await;
     let mut silent = TcpStream::connect(&controller.endpoint).await.unwrap();
     let closed = timeout(crate::support::WAIT_TIMEOUT, silent.read_to_end(&mut Vec::new())).await;
@@ -289,14 +289,14 @@ async fn a_connection_without_calls_is_closed() {
 
 #[tokio::test]
 async fn a_heartbeat_does_not_wait_behind_commands() {
-    let (ensemble, controller, broker) = serving().await;
+    let (ensemble, controller, broker) = start_cluster().await;
 
     let mut late = controller.broker(2).await;
     late.try_register().await.unwrap();
     late.watch().await;
-    late.until(|image| image.brokers.contains_key(&2)).await;
+    late.wait_for_image(|image| image.brokers.contains_key(&2)).await;
 
-    let held = ensemble.store.hold().await;
+    let held = ensemble.store.block_commits().await;
     let mut client = broker.client.clone();
     let first = [create_topic("first", vec![1])];
     let first = tokio::spawn(async move { submit(&mut client, &first).await.unwrap() });
@@ -316,7 +316,7 @@ async fn a_heartbeat_does_not_wait_behind_commands() {
     let (commands, unfenced) = tokio::join!(submit(&mut client, &topics), async {
         let [behind_commands, behind_heartbeat] = asking;
         ask(behind_commands).await;
-        let (unfenced, ()) = tokio::join!(late.beat(false, false), async move {
+        let (unfenced, ()) = tokio::join!(late.send_heartbeat(false, false), async move {
             ask(behind_heartbeat).await;
             drop(held);
         });
@@ -336,97 +336,97 @@ async fn a_heartbeat_does_not_wait_behind_commands() {
 
 #[tokio::test]
 async fn a_silent_broker_is_fenced_when_its_session_ends() {
-    let ensemble = Ensemble {
+    let ensemble = TestCluster {
         session_timeout: Duration::from_millis(300),
         fence_on_process_death: false,
-        ..Ensemble::new()
+        ..TestCluster::new()
     };
     let controller = ensemble.start(101).await;
     ensemble.elect(&controller);
     let mut broker = controller.broker(1).await;
     broker.try_register().await.unwrap();
     broker.watch().await;
-    broker.update().await.unwrap();
-    broker.beat(false, false).await;
-    broker.until(|image| !image.brokers[&1].fenced).await;
+    broker.apply_next_update().await.unwrap();
+    broker.send_heartbeat(false, false).await;
+    broker.wait_for_image(|image| !image.brokers[&1].fenced).await;
     // The broker keeps its stream open, but stops sending heartbeats.
-    broker.until(|image| image.brokers[&1].fenced).await;
+    broker.wait_for_image(|image| image.brokers[&1].fenced).await;
     // Resume heartbeats from the same broker process, which must get the broker unfenced.
-    broker.beat(false, false).await;
-    broker.until(|image| !image.brokers[&1].fenced).await;
+    broker.send_heartbeat(false, false).await;
+    broker.wait_for_image(|image| !image.brokers[&1].fenced).await;
 }
 
 #[tokio::test]
 async fn a_broker_whose_process_died_is_fenced_at_once() {
-    let ensemble = Ensemble::new();
+    let ensemble = TestCluster::new();
     let controller = ensemble.start(101).await;
     ensemble.elect(&controller);
     let (mut dying, mut observer) = (controller.broker(1).await, controller.broker(2).await);
-    dying.serve().await;
-    observer.serve().await;
+    dying.register_and_unfence().await;
+    observer.register_and_unfence().await;
     drop(dying);
-    observer.until(|image| image.brokers[&1].fenced).await;
+    observer.wait_for_image(|image| image.brokers[&1].fenced).await;
     assert!(!observer.image.brokers[&2].fenced);
 }
 
 #[tokio::test]
 async fn a_broker_that_only_lost_its_connection_is_not_fenced() {
-    let (_ensemble, _controller, mut broker) = serving().await;
-    broker.reached_by(1).await;
+    let (_ensemble, _controller, mut broker) = start_cluster().await;
+    broker.wait_for_probes(1).await;
     broker.disconnect();
     // Accept the connection of the controller's liveness probe, and wait until the controller
     // closes it.
     let (mut probe, _) = broker.listener.as_ref().unwrap().accept().await.unwrap();
     assert_eq!(probe.read(&mut [0]).await.unwrap(), 0);
-    assert!(!broker.beat(false, false).await.fenced);
-    assert!(!broker.beat(false, false).await.fenced);
+    assert!(!broker.send_heartbeat(false, false).await.fenced);
+    assert!(!broker.send_heartbeat(false, false).await.fenced);
 }
 
 #[tokio::test]
 async fn a_probe_that_is_cancelled_does_not_hide_the_result_of_another() {
-    let ensemble = Ensemble::new();
+    let ensemble = TestCluster::new();
     let controller = ensemble.start(101).await;
     ensemble.elect(&controller);
     let (mut dying, mut returning) = (controller.broker(1).await, controller.broker(2).await);
     for broker in [&mut dying, &mut returning] {
-        broker.serve().await;
-        broker.reached_by(1).await;
+        broker.register_and_unfence().await;
+        broker.wait_for_probes(1).await;
     }
     for broker in [&mut dying, &mut returning] {
         broker.disconnect();
         // Wait until the controller has started probing the disconnected broker's port.
-        broker.reached_by(1).await;
+        broker.wait_for_probes(1).await;
     }
     // Reconnect one broker, which cancels the controller's liveness probe of it. Then kill the
     // other broker. Its probe result must be handled even though no further event wakes the
     // controller.
     returning.watch().await;
     drop(dying);
-    returning.until(|image| image.brokers[&1].fenced).await;
+    returning.wait_for_image(|image| image.brokers[&1].fenced).await;
 }
 
 #[tokio::test]
 async fn a_new_controller_probes_brokers_that_do_not_connect() {
-    let ensemble = Ensemble::new();
+    let ensemble = TestCluster::new();
     let (old, new) = (ensemble.start(101).await, ensemble.start(102).await);
     ensemble.elect(&old);
     let (mut dying, mut observer) = (old.broker(1).await, old.broker(2).await);
-    dying.serve().await;
-    observer.serve().await;
-    dying.reached_by(2).await;
+    dying.register_and_unfence().await;
+    observer.register_and_unfence().await;
+    dying.wait_for_probes(2).await;
     ensemble.elect(&new);
     drop(old);
     drop(dying);
     observer.client = new.client(Credentials::none()).await;
     assert!(observer.submit(Command::Reconcile).await.is_ok());
     observer.watch().await;
-    observer.until(|image| image.brokers[&1].fenced).await;
+    observer.wait_for_image(|image| image.brokers[&1].fenced).await;
     assert!(!observer.image.brokers[&2].fenced);
 }
 
 #[tokio::test]
 async fn a_restarted_broker_replaces_its_dead_incarnation() {
-    let (_ensemble, controller, mut broker) = serving().await;
+    let (_ensemble, controller, mut broker) = start_cluster().await;
     let old_epoch = broker.epoch;
 
     // A second process with the same id cannot replace a connected broker.
@@ -447,42 +447,42 @@ async fn a_restarted_broker_replaces_its_dead_incarnation() {
     };
     timeout(crate::support::WAIT_TIMEOUT, registered).await.unwrap();
     assert!(restarted.epoch > old_epoch);
-    restarted.serve().await;
-    assert!(broker.beat(false, false).await.stale_broker_epoch);
+    restarted.register_and_unfence().await;
+    assert!(broker.send_heartbeat(false, false).await.stale_broker_epoch);
 }
 
 #[tokio::test]
-async fn a_leaving_broker_hands_over_its_partitions_first() {
-    let ensemble = Ensemble::new();
+async fn controlled_shutdown_moves_partition_leadership_first() {
+    let ensemble = TestCluster::new();
     let controller = ensemble.start(101).await;
     ensemble.elect(&controller);
     let (mut leaving, mut staying) = (controller.broker(1).await, controller.broker(2).await);
-    leaving.serve().await;
-    staying.serve().await;
+    leaving.register_and_unfence().await;
+    staying.register_and_unfence().await;
     leaving.submit(create_topic("orders", vec![1, 2])).await.unwrap();
     let partition =
         |image: &ClusterImage| image.partition(&Arc::from("orders"), 0).map(|it| it.leader);
-    staying.until(|image| partition(image) == Some(Some(1))).await;
+    staying.wait_for_image(|image| partition(image) == Some(Some(1))).await;
 
-    let reply = leaving.beat(false, true).await;
+    let reply = leaving.send_heartbeat(false, true).await;
     assert!(!reply.may_shutdown && !reply.fenced);
-    staying.until(|image| partition(image) == Some(Some(2))).await;
+    staying.wait_for_image(|image| partition(image) == Some(Some(2))).await;
     assert!(staying.image.brokers[&1].in_controlled_shutdown);
     // The controlled shutdown is not permitted until the other broker reports that it has applied
     // the leadership change.
-    assert!(!leaving.beat(false, true).await.may_shutdown);
-    staying.beat(false, false).await;
-    let reply = leaving.beat(false, true).await;
+    assert!(!leaving.send_heartbeat(false, true).await.may_shutdown);
+    staying.send_heartbeat(false, false).await;
+    let reply = leaving.send_heartbeat(false, true).await;
     assert!(reply.may_shutdown && reply.fenced);
     // A retried heartbeat also permits the shutdown, in case the first response was lost.
-    assert!(leaving.beat(false, true).await.may_shutdown);
-    staying.until(|image| image.brokers[&1].fenced).await;
+    assert!(leaving.send_heartbeat(false, true).await.may_shutdown);
+    staying.wait_for_image(|image| image.brokers[&1].fenced).await;
 }
 
 #[tokio::test]
 async fn a_cluster_secret_rejects_unauthenticated_callers() {
     let secret = Secret::new(b"0123456789abcdef").unwrap();
-    let ensemble = Ensemble { secret: Some(secret.clone()), ..Ensemble::new() };
+    let ensemble = TestCluster { secret: Some(secret.clone()), ..TestCluster::new() };
     let (active, _standby) = (ensemble.start(101).await, ensemble.start(102).await);
     ensemble.elect(&active);
     let mut unauthenticated = active.client(Credentials::none()).await;
@@ -491,9 +491,9 @@ async fn a_cluster_secret_rejects_unauthenticated_callers() {
 
     let client = active.client(TestBroker::credentials(&secret, 1)).await;
     let mut broker = TestBroker::new(client.clone(), 1).await;
-    broker.serve().await;
+    broker.register_and_unfence().await;
     // Controllers also authenticate with the cluster secret, so the standby can register.
-    broker.until(|image| image.controllers.contains_key(&102)).await;
+    broker.wait_for_image(|image| image.controllers.contains_key(&102)).await;
     let mut other = TestBroker::new(client, 2).await;
     other.epoch = 1;
     let request = WatchRequest {
@@ -510,28 +510,28 @@ async fn a_cluster_secret_rejects_unauthenticated_callers() {
 
 #[tokio::test]
 async fn a_stale_broker_is_told_to_register_again() {
-    let ensemble = Ensemble::new();
+    let ensemble = TestCluster::new();
     let controller = ensemble.start(101).await;
     ensemble.elect(&controller);
     let mut broker = controller.broker(1).await;
     assert!(broker.submit(Command::Reconcile).await.is_ok());
-    assert!(broker.beat(false, false).await.stale_broker_epoch);
-    broker.serve().await;
+    assert!(broker.send_heartbeat(false, false).await.stale_broker_epoch);
+    broker.register_and_unfence().await;
     broker.epoch -= 1;
-    assert!(broker.beat(false, false).await.stale_broker_epoch);
+    assert!(broker.send_heartbeat(false, false).await.stale_broker_epoch);
 }
 
 #[tokio::test]
 async fn an_incarnation_keeps_its_epoch_across_controllers() {
-    let ensemble = Ensemble::new();
+    let ensemble = TestCluster::new();
     let (old, new) = (ensemble.start(101).await, ensemble.start(102).await);
     ensemble.elect(&old);
     let mut broker = old.broker(1).await;
-    broker.serve().await;
+    broker.register_and_unfence().await;
     let epoch = broker.epoch;
     ensemble.elect(&new);
     broker.client = new.client(Credentials::none()).await;
     broker.try_register().await.unwrap();
     assert_eq!(broker.epoch, epoch);
-    assert!(!broker.beat(false, false).await.fenced);
+    assert!(!broker.send_heartbeat(false, false).await.fenced);
 }

@@ -12,15 +12,15 @@ use crate::support::{
 use async_trait::async_trait;
 use controller_core::node::Node;
 use controller_core::quorum::{Quorum, QuorumChange, QuorumState, StoreError};
-use controller_core::switch::{StoreMultiplexer, Stores};
+use controller_core::switch::{StoreMultiplexer, StoreProvider};
 use grpc::auth::Credentials;
 use grpc::client::{ControllerClient, connect};
 use grpc::{
     ChangeModeRequest, DescribeModeReply, DescribeModeRequest, GiveUpStoresRequest, ZnodeLease,
 };
 use metadata::memory::Interruption;
-use metadata::switch::{FIRST_GENERATION, Hint};
-use metadata::target::Contents;
+use metadata::switch::{FIRST_GENERATION, StoreHint};
+use metadata::target::TargetContents;
 use metadata::{
     BrokerId, ClusterImage, CommitError, ControllerId, MetadataStore, ModeRecord, Position, Record,
     Store, Topic, Uuid,
@@ -32,7 +32,7 @@ use tonic::service::Routes;
 
 /// The state that the controllers of a test share, including the stores by name and generation.
 #[derive(Default)]
-struct World {
+struct SwitchCluster {
     stores: Mutex<BTreeMap<(String, u32), Arc<GatedStore>>>,
     endpoints: Mutex<BTreeMap<ControllerId, String>>,
     multiplexers: Mutex<BTreeMap<ControllerId, StoreMultiplexer>>,
@@ -40,7 +40,7 @@ struct World {
     /// How many times a controller has looked up its peers.
     peer_lookups: watch::Sender<usize>,
     /// Each controller's persisted note of which store holds the metadata.
-    hints: Mutex<BTreeMap<ControllerId, Hint>>,
+    hints: Mutex<BTreeMap<ControllerId, StoreHint>>,
     /// Whether controllers fail to persist which store holds the metadata.
     disks_are_full: AtomicBool,
     /// The controller that cannot reach the target store.
@@ -54,10 +54,10 @@ fn initial_store() -> Store {
     Store::Raft { group: Uuid::nil(), voters: Vec::new() }
 }
 
-impl World {
+impl SwitchCluster {
     /// Makes the controllers of `others` discoverable as peers. First waits until a controller has
     /// done one peer lookup without them.
-    async fn reach(&self, others: &Self) {
+    async fn discover_peers(&self, others: &Self) {
         self.peer_lookups.subscribe().wait_for(|peer_lookups| *peer_lookups > 0).await.unwrap();
         let others = others.endpoints.lock().unwrap().clone();
         self.endpoints.lock().unwrap().extend(others);
@@ -74,7 +74,7 @@ impl World {
     }
 
     /// Waits until `controllers` controllers have opened a store, then returns the newest store.
-    async fn newest(&self, controllers: usize) -> Arc<GatedStore> {
+    async fn wait_for_newest_store(&self, controllers: usize) -> Arc<GatedStore> {
         self.opened.subscribe().wait_for(|opened| *opened >= controllers).await.unwrap();
         let stores = self.stores.lock().unwrap();
         stores.iter().max_by_key(|((_, generation), _)| *generation).unwrap().1.clone()
@@ -99,7 +99,7 @@ impl World {
             checkpoint: None,
         };
         let known = self.hints.lock().unwrap().get(&id).cloned();
-        let hint = known.unwrap_or_else(|| Hint {
+        let hint = known.unwrap_or_else(|| StoreHint {
             generation: FIRST_GENERATION,
             home: initial_store(),
             target: None,
@@ -110,14 +110,14 @@ impl World {
         let multiplexer = StoreMultiplexer::new(id, stores, hint, first);
         self.multiplexers.lock().unwrap().insert(id, multiplexer.clone());
         running.spawn(async move {
-            node.run_in(listener, multiplexer, pending()).await.unwrap();
+            node.run_with_multiplexer(listener, multiplexer, pending()).await.unwrap();
         });
         connect(&endpoint, WAIT_TIMEOUT, Credentials::none()).await.unwrap()
     }
 }
 
 struct MemoryStores {
-    world: Arc<World>,
+    world: Arc<SwitchCluster>,
     /// The controller that owns these stores.
     id: ControllerId,
 }
@@ -133,7 +133,7 @@ impl MemoryStores {
 }
 
 #[async_trait]
-impl Stores for MemoryStores {
+impl StoreProvider for MemoryStores {
     async fn open(&self, store: &Store, generation: u32) -> Result<Arc<dyn Quorum>, StoreError> {
         let hint = self.world.hints.lock().unwrap().get(&self.id).cloned();
         let hint = hint.expect("it is remembered before it is opened");
@@ -143,7 +143,7 @@ impl Stores for MemoryStores {
         Ok(quorum)
     }
 
-    fn alone(&self) -> Store {
+    fn single_voter_store(&self) -> Store {
         Store::Raft { group: Uuid::new_v4(), voters: Vec::new() }
     }
 
@@ -152,7 +152,7 @@ impl Stores for MemoryStores {
         if is_partitioned { Err(StoreError::rejected("no way there")) } else { Ok(()) }
     }
 
-    async fn inspect(&self, store: &Store) -> Result<Contents, StoreError> {
+    async fn inspect(&self, store: &Store) -> Result<TargetContents, StoreError> {
         let found = self
             .world
             .stores
@@ -160,15 +160,15 @@ impl Stores for MemoryStores {
             .unwrap()
             .get(&(store.zookeeper_connect().to_owned(), 2))
             .cloned();
-        let Some(found) = found else { return Ok(Contents::default()) };
-        Ok(Contents { image: found.load().await?.1, ..Contents::default() })
+        let Some(found) = found else { return Ok(TargetContents::default()) };
+        Ok(TargetContents { image: found.load().await?.1, ..TargetContents::default() })
     }
 
-    async fn fits(&self, _: &Store, _: Arc<ClusterImage>) -> Result<(), StoreError> {
+    async fn check_image_fits(&self, _: &Store, _: Arc<ClusterImage>) -> Result<(), StoreError> {
         Ok(())
     }
 
-    async fn remember(&self, hint: &Hint) -> Result<(), StoreError> {
+    async fn persist_hint(&self, hint: &StoreHint) -> Result<(), StoreError> {
         if self.world.disks_are_full.load(Relaxed) {
             return Err(StoreError::rejected("the disk is full"));
         }
@@ -176,7 +176,7 @@ impl Stores for MemoryStores {
         Ok(())
     }
 
-    fn znodes(&self, _: &Store) -> Vec<ZnodeLease> {
+    fn broker_lease_znodes(&self, _: &Store) -> Vec<ZnodeLease> {
         Vec::new()
     }
 
@@ -184,7 +184,7 @@ impl Stores for MemoryStores {
         Routes::default()
     }
 
-    fn controllers(&self) -> Vec<String> {
+    fn controller_endpoints(&self) -> Vec<String> {
         let known = self.world.endpoints.lock().unwrap().values().cloned().collect();
         self.world.peer_lookups.send_modify(|peer_lookups| *peer_lookups += 1);
         known
@@ -194,7 +194,7 @@ impl Stores for MemoryStores {
 struct MemoryQuorum {
     mode: metadata::Mode,
     store: Arc<GatedStore>,
-    world: Arc<World>,
+    world: Arc<SwitchCluster>,
 }
 
 #[async_trait]
@@ -212,7 +212,7 @@ impl Quorum for MemoryQuorum {
         Err(StoreError::rejected("elections are in the hands of the test"))
     }
 
-    async fn change(&self, _: QuorumChange) -> Result<(), StoreError> {
+    async fn change_voters(&self, _: QuorumChange) -> Result<(), StoreError> {
         Err(StoreError::rejected("every controller of a test may lead"))
     }
 
@@ -231,7 +231,10 @@ async fn describe(client: &mut ControllerClient) -> DescribeModeReply {
     client.describe_mode(request).await.unwrap().into_inner()
 }
 
-async fn until(client: &mut ControllerClient, wanted: impl Fn(&DescribeModeReply, &Hint) -> bool) {
+async fn wait_for_mode(
+    client: &mut ControllerClient,
+    wanted: impl Fn(&DescribeModeReply, &StoreHint) -> bool,
+) {
     let reached = async {
         loop {
             let reply = describe(client).await;
@@ -245,12 +248,12 @@ async fn until(client: &mut ControllerClient, wanted: impl Fn(&DescribeModeReply
     tokio::time::timeout(WAIT_TIMEOUT, reached).await.expect("it comes to that");
 }
 
-async fn change(client: &mut ControllerClient, to: &str) {
-    assert_eq!(try_change(client, to).await, [""; 0]);
+async fn switch_mode(client: &mut ControllerClient, to: &str) {
+    assert_eq!(try_switch_mode(client, to).await, [""; 0]);
 }
 
 /// Requests a switch, and returns the preconditions that failed.
-async fn try_change(client: &mut ControllerClient, to: &str) -> Vec<String> {
+async fn try_switch_mode(client: &mut ControllerClient, to: &str) -> Vec<String> {
     let request = ChangeModeRequest {
         cluster_id: CLUSTER.into(),
         to: to.into(),
@@ -265,42 +268,42 @@ async fn try_change(client: &mut ControllerClient, to: &str) -> Vec<String> {
 
 #[tokio::test]
 async fn a_cluster_moves_from_store_to_store_and_back() {
-    let (world, mut running) = (Arc::new(World::default()), JoinSet::new());
+    let (world, mut running) = (Arc::new(SwitchCluster::default()), JoinSet::new());
     let mut first = world.start(101, &mut running).await;
     let mut second = world.start(102, &mut running).await;
     let home = world.store(&initial_store(), FIRST_GENERATION);
     home.elect(101);
-    until(&mut first, |reply, _| reply.active).await;
+    wait_for_mode(&mut first, |reply, _| reply.active).await;
     let mut broker = TestBroker::new(first.clone(), 1).await;
-    broker.serve().await;
+    broker.register_and_unfence().await;
     broker.submit(create_topic("before", vec![1])).await.unwrap();
 
     // Switch to ZooKeeper mode, and elect the standby (102) as leader of the target store, so that
     // the active controller changes with the switch.
-    change(&mut first, "zookeeper").await;
-    let target = world.newest(2).await;
+    switch_mode(&mut first, "zookeeper").await;
+    let target = world.wait_for_newest_store(2).await;
     target.elect(102);
-    until(&mut second, |reply, hint| reply.active && hint.generation == 2).await;
-    until(&mut first, |reply, hint| !reply.active && hint.generation == 2).await;
+    wait_for_mode(&mut second, |reply, hint| reply.active && hint.generation == 2).await;
+    wait_for_mode(&mut first, |reply, hint| !reply.active && hint.generation == 2).await;
     // Drain the broker's metadata stream, which the previously active controller must close.
-    while broker.update().await.is_some() {}
+    while broker.apply_next_update().await.is_some() {}
 
     broker.client = second.clone();
     broker.watch().await;
-    let batch = broker.update().await.unwrap();
+    let batch = broker.apply_next_update().await.unwrap();
     assert!(!batch.full, "a broker is told the difference only");
     assert!(broker.image.topics.contains_key("before"));
     broker.submit(create_topic("between", vec![1])).await.unwrap();
-    broker.until(|image| image.topics.contains_key("between")).await;
+    broker.wait_for_image(|image| image.topics.contains_key("between")).await;
 
     // Switch back to raft mode. This time one controller leads both the source and the target
     // store.
-    change(&mut second, "raft").await;
-    let target = world.newest(4).await;
+    switch_mode(&mut second, "raft").await;
+    let target = world.wait_for_newest_store(4).await;
     target.elect(102);
-    until(&mut second, |reply, hint| reply.active && hint.generation == 3).await;
+    wait_for_mode(&mut second, |reply, hint| reply.active && hint.generation == 3).await;
     broker.watch().await;
-    broker.until(|image| image.topics.contains_key("between")).await;
+    broker.wait_for_image(|image| image.topics.contains_key("between")).await;
     broker.submit(create_topic("after", vec![1])).await.unwrap();
     let (_, image) = target.load().await.unwrap();
     assert_eq!(image.topics.len(), 3);
@@ -308,42 +311,43 @@ async fn a_cluster_moves_from_store_to_store_and_back() {
 
 #[tokio::test]
 async fn the_hint_is_persisted_once_a_full_disk_has_space() {
-    let (world, mut running) = (Arc::new(World::default()), JoinSet::new());
+    let (world, mut running) = (Arc::new(SwitchCluster::default()), JoinSet::new());
     let mut only = world.start(101, &mut running).await;
     world.store(&initial_store(), FIRST_GENERATION).elect(101);
-    until(&mut only, |reply, _| reply.active).await;
-    change(&mut only, "zookeeper").await;
-    let target = world.newest(1).await;
+    wait_for_mode(&mut only, |reply, _| reply.active).await;
+    switch_mode(&mut only, "zookeeper").await;
+    let target = world.wait_for_newest_store(1).await;
     world.disks_are_full.store(true, Relaxed);
     target.elect(101);
-    until(&mut only, |reply, hint| reply.active && hint.generation == 2).await;
-    until(&mut only, |reply, _| reply.problem.contains("full")).await;
+    wait_for_mode(&mut only, |reply, hint| reply.active && hint.generation == 2).await;
+    wait_for_mode(&mut only, |reply, _| reply.problem.contains("full")).await;
     world.disks_are_full.store(false, Relaxed);
-    let is_known = |hint: &Hint| hint.generation == 2;
-    until(&mut only, |_, _| world.hints.lock().unwrap().get(&101).is_some_and(is_known)).await;
+    let is_known = |hint: &StoreHint| hint.generation == 2;
+    wait_for_mode(&mut only, |_, _| world.hints.lock().unwrap().get(&101).is_some_and(is_known))
+        .await;
     // The status must stop reporting the disk error, or it would appear to block the next mode
     // switch.
-    until(&mut only, |reply, _| reply.problem.is_empty()).await;
+    wait_for_mode(&mut only, |reply, _| reply.problem.is_empty()).await;
 }
 
 #[tokio::test]
 async fn a_copy_that_is_behind_catches_up_at_once() {
-    let (world, mut running) = (Arc::new(World::default()), JoinSet::new());
+    let (world, mut running) = (Arc::new(SwitchCluster::default()), JoinSet::new());
     let mut only = world.start(101, &mut running).await;
     world.store(&initial_store(), FIRST_GENERATION).elect(101);
-    until(&mut only, |reply, _| reply.active).await;
+    wait_for_mode(&mut only, |reply, _| reply.active).await;
     let mut broker = TestBroker::new(only.clone(), 1).await;
-    broker.serve().await;
-    change(&mut only, "zookeeper").await;
-    let target = world.newest(1).await;
-    let held = target.hold().await;
+    broker.register_and_unfence().await;
+    switch_mode(&mut only, "zookeeper").await;
+    let target = world.wait_for_newest_store(1).await;
+    let held = target.block_commits().await;
     target.elect(101);
     target.waiting.subscribe().wait_for(|waiting| *waiting > 0).await.unwrap();
     for topic in 0..50 {
         broker.submit(create_topic(&format!("topic-{topic}"), vec![1])).await.unwrap();
     }
     drop(held);
-    until(&mut only, |reply, hint| reply.active && hint.generation == 2).await;
+    wait_for_mode(&mut only, |reply, hint| reply.active && hint.generation == 2).await;
     let (commits, copy) = target.load().await.unwrap();
     assert_eq!(copy.topics.len(), 50);
     assert!(commits < 25, "{commits} commits for 50 decisions that had been sent already");
@@ -351,84 +355,84 @@ async fn a_copy_that_is_behind_catches_up_at_once() {
 
 #[tokio::test]
 async fn a_switch_reports_servers_that_cannot_reach_the_target() {
-    let (world, mut running) = (Arc::new(World::default()), JoinSet::new());
+    let (world, mut running) = (Arc::new(SwitchCluster::default()), JoinSet::new());
     let (znode_holders, seen) = watch::channel(BTreeSet::new());
     *world.seen.lock().unwrap() = Some(seen);
     let mut active = world.start(101, &mut running).await;
     world.start(102, &mut running).await;
     world.store(&initial_store(), FIRST_GENERATION).elect(101);
-    until(&mut active, |reply, _| reply.active).await;
+    wait_for_mode(&mut active, |reply, _| reply.active).await;
     let mut broker = TestBroker::new(active.clone(), 1).await;
-    broker.serve().await;
-    broker.until(|image| image.controllers.len() == 2).await;
+    broker.register_and_unfence().await;
+    broker.wait_for_image(|image| image.controllers.len() == 2).await;
 
     *world.partitioned.lock().unwrap() = Some(102);
-    assert_eq!(try_change(&mut active, "zookeeper").await, ["controller 102: no way there"]);
+    assert_eq!(try_switch_mode(&mut active, "zookeeper").await, ["controller 102: no way there"]);
     *world.partitioned.lock().unwrap() = None;
-    change(&mut active, "zookeeper").await;
-    world.newest(2).await.elect(101);
-    until(&mut active, |reply, _| reply.problem.starts_with("broker 1 must reach")).await;
+    switch_mode(&mut active, "zookeeper").await;
+    world.wait_for_newest_store(2).await.elect(101);
+    wait_for_mode(&mut active, |reply, _| reply.problem.starts_with("broker 1 must reach")).await;
     znode_holders.send_replace(BTreeSet::from([1]));
-    until(&mut active, |reply, hint| reply.active && hint.generation == 2).await;
+    wait_for_mode(&mut active, |reply, hint| reply.active && hint.generation == 2).await;
     assert_eq!(describe(&mut active).await.problem, "");
 }
 
 #[tokio::test]
 async fn a_switch_can_be_aborted_before_it_commits() {
-    let (world, mut running) = (Arc::new(World::default()), JoinSet::new());
+    let (world, mut running) = (Arc::new(SwitchCluster::default()), JoinSet::new());
     let mut only = world.start(101, &mut running).await;
     let home = world.store(&initial_store(), FIRST_GENERATION);
     home.elect(101);
-    until(&mut only, |reply, _| reply.active).await;
-    change(&mut only, "zookeeper").await;
+    wait_for_mode(&mut only, |reply, _| reply.active).await;
+    switch_mode(&mut only, "zookeeper").await;
     // Wait until the controller has recorded the switch. No leader is elected in the target store,
     // so the metadata is not copied.
-    until(&mut only, |_, hint| hint.target.is_some()).await;
-    change(&mut only, "").await;
-    until(&mut only, |reply, hint| reply.active && hint.target.is_none()).await;
+    wait_for_mode(&mut only, |_, hint| hint.target.is_some()).await;
+    switch_mode(&mut only, "").await;
+    wait_for_mode(&mut only, |reply, hint| reply.active && hint.target.is_none()).await;
     let mut broker = TestBroker::new(only.clone(), 1).await;
-    broker.serve().await;
+    broker.register_and_unfence().await;
 }
 
 #[tokio::test]
-async fn an_unknown_outcome_is_looked_up() {
+async fn a_switch_completes_after_a_commit_with_an_unknown_outcome() {
     for interruption in [Interruption::BeforeCommit, Interruption::AfterCommit] {
-        let (world, mut running) = (Arc::new(World::default()), JoinSet::new());
+        let (world, mut running) = (Arc::new(SwitchCluster::default()), JoinSet::new());
         let mut only = world.start(101, &mut running).await;
         let home = world.store(&initial_store(), FIRST_GENERATION);
         home.elect(101);
-        until(&mut only, |reply, _| reply.active).await;
-        change(&mut only, "zookeeper").await;
-        let target = world.newest(1).await;
+        wait_for_mode(&mut only, |reply, _| reply.active).await;
+        switch_mode(&mut only, "zookeeper").await;
+        let target = world.wait_for_newest_store(1).await;
         // Interrupt the source store's next commit, which is the one that commits the switch.
         home.interrupt_next_commit(interruption);
         target.elect(101);
-        until(&mut only, |reply, hint| reply.active && hint.generation == 2).await;
+        wait_for_mode(&mut only, |reply, hint| reply.active && hint.generation == 2).await;
     }
 }
 
 #[tokio::test]
-async fn a_controller_that_was_left_behind_finds_the_others() {
-    let (world, mut running) = (Arc::new(World::default()), JoinSet::new());
+async fn a_controller_that_missed_a_switch_finds_the_new_store() {
+    let (world, mut running) = (Arc::new(SwitchCluster::default()), JoinSet::new());
     let mut first = world.start(101, &mut running).await;
     world.store(&initial_store(), FIRST_GENERATION).elect(101);
-    until(&mut first, |reply, _| reply.active).await;
-    change(&mut first, "zookeeper").await;
-    world.newest(1).await.elect(101);
-    until(&mut first, |reply, hint| reply.active && hint.generation == 2).await;
+    wait_for_mode(&mut first, |reply, _| reply.active).await;
+    switch_mode(&mut first, "zookeeper").await;
+    world.wait_for_newest_store(1).await.elect(101);
+    wait_for_mode(&mut first, |reply, hint| reply.active && hint.generation == 2).await;
 
     // Start controller 102 in isolation, as the active controller of a metadata store that the
     // cluster has switched away from.
-    let left = Arc::new(World::default());
+    let left = Arc::new(SwitchCluster::default());
     left.store(&initial_store(), FIRST_GENERATION).elect(102);
     let mut alone = left.start(102, &mut running).await;
-    TestBroker::new(alone.clone(), 1).await.serve().await;
-    left.reach(&world).await;
-    until(&mut alone, |_, hint| hint.generation == 2).await;
+    TestBroker::new(alone.clone(), 1).await.register_and_unfence().await;
+    left.discover_peers(&world).await;
+    wait_for_mode(&mut alone, |_, hint| hint.generation == 2).await;
 
     // Set up controller 103 as if it had missed the abort of a mode switch. It still has that
     // switch's target store open, and the store keeps holding elections.
-    let left = Arc::new(World::default());
+    let left = Arc::new(SwitchCluster::default());
     let home = left.store(&initial_store(), FIRST_GENERATION);
     let next = Some(Store::ZooKeeper { connect: "gone:2181".into() });
     let planned =
@@ -436,29 +440,29 @@ async fn a_controller_that_was_left_behind_finds_the_others() {
     home.commit(home.elect(9), &[Record::Mode(planned)]).await.unwrap();
     home.depose();
     let mut busy = left.start(103, &mut running).await;
-    let aborted_target = left.newest(1).await;
+    let aborted_target = left.wait_for_newest_store(1).await;
     running.spawn(async move {
         loop {
             aborted_target.elect(9);
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     });
-    left.reach(&world).await;
-    until(&mut busy, |_, hint| hint.generation == 2).await;
+    left.discover_peers(&world).await;
+    wait_for_mode(&mut busy, |_, hint| hint.generation == 2).await;
 }
 
 #[tokio::test]
 async fn an_abandoned_store_does_not_serve_when_it_comes_back() {
-    let (world, mut running) = (Arc::new(World::default()), JoinSet::new());
+    let (world, mut running) = (Arc::new(SwitchCluster::default()), JoinSet::new());
     let mut notified = world.start(101, &mut running).await;
     let lost = world.store(&initial_store(), FIRST_GENERATION);
     // Simulate a lost metadata store that comes back online and elects a leader just before a
     // recovery abandons it.
     lost.elect(101);
-    until(&mut notified, |reply, _| reply.active).await;
+    wait_for_mode(&mut notified, |reply, _| reply.active).await;
     let request = GiveUpStoresRequest { cluster_id: CLUSTER.into(), before_generation: 3 };
     notified.give_up_stores(request).await.unwrap();
-    until(&mut notified, |reply, _| !reply.active).await;
+    wait_for_mode(&mut notified, |reply, _| !reply.active).await;
 
     running.shutdown().await;
     let mut again = world.start(101, &mut running).await;
@@ -466,7 +470,7 @@ async fn an_abandoned_store_does_not_serve_when_it_comes_back() {
     // Start a controller that missed the request to abandon the metadata store. It must learn of
     // that from its peers before it can become active.
     let mut late = world.start(102, &mut running).await;
-    until(&mut late, |_, hint| hint.lost_before == 3).await;
+    wait_for_mode(&mut late, |_, hint| hint.lost_before == 3).await;
     let epoch = lost.elect(102);
     // Check that neither controller sees itself as the leader, so neither can become active.
     for (id, client) in [(101, &mut again), (102, &mut late)] {
@@ -478,33 +482,33 @@ async fn an_abandoned_store_does_not_serve_when_it_comes_back() {
     }
 }
 
-fn ensemble() -> Store {
+fn zookeeper_store() -> Store {
     Store::ZooKeeper { connect: "zk1:2181".into() }
 }
 
 /// Simulates data loss in the target store of a mode switch. Stops all controllers, commits the
 /// switch in the source store, and fills the target with the records that `contents` returns.
-async fn lose_the_copy(
+async fn simulate_target_data_loss(
     controllers: &[ControllerId],
     contents: impl Fn(Vec<Record>) -> Vec<Record>,
-) -> Arc<World> {
-    let (world, mut running) = (Arc::new(World::default()), JoinSet::new());
+) -> Arc<SwitchCluster> {
+    let (world, mut running) = (Arc::new(SwitchCluster::default()), JoinSet::new());
     let mut clients = Vec::new();
     for id in controllers {
         clients.push(world.start(*id, &mut running).await);
     }
     let (active, home) = (&mut clients[0], world.store(&initial_store(), FIRST_GENERATION));
     let epoch = home.elect(101);
-    until(active, |reply, _| reply.active).await;
+    wait_for_mode(active, |reply, _| reply.active).await;
     let mut broker = TestBroker::new(active.clone(), 1).await;
-    broker.serve().await;
-    broker.until(|image| image.controllers.len() == controllers.len()).await;
-    change(active, "zookeeper").await;
-    let target = world.newest(controllers.len()).await;
+    broker.register_and_unfence().await;
+    broker.wait_for_image(|image| image.controllers.len() == controllers.len()).await;
+    switch_mode(active, "zookeeper").await;
+    let target = world.wait_for_newest_store(controllers.len()).await;
     let older = home.load().await.unwrap().1.records();
     broker.submit(create_topic("orders", vec![1])).await.unwrap();
     running.shutdown().await;
-    let left = ModeRecord { generation: 2, serves: ensemble(), next: None, left_at_ms: 1 };
+    let left = ModeRecord { generation: 2, serves: zookeeper_store(), next: None, left_at_ms: 1 };
     home.commit(epoch, &[Record::Mode(left)]).await.unwrap();
     target.commit(target.elect(101), &contents(older)).await.unwrap();
     world
@@ -513,43 +517,45 @@ async fn lose_the_copy(
 #[tokio::test]
 async fn a_target_that_lost_its_copy_is_copied_again_before_it_serves() {
     for contents in [|_| Vec::new(), |older| older] {
-        let (world, mut running) = (lose_the_copy(&[101], contents).await, JoinSet::new());
+        let (world, mut running) =
+            (simulate_target_data_loss(&[101], contents).await, JoinSet::new());
         let mut only = world.start(101, &mut running).await;
-        until(&mut only, |_, hint| hint.generation == 2).await;
-        let (_, image) = world.store(&ensemble(), 2).load().await.unwrap();
+        wait_for_mode(&mut only, |_, hint| hint.generation == 2).await;
+        let (_, image) = world.store(&zookeeper_store(), 2).load().await.unwrap();
         assert!(image.topics.contains_key("orders"));
-        until(&mut only, |reply, _| reply.active).await;
+        wait_for_mode(&mut only, |reply, _| reply.active).await;
     }
 }
 
 #[tokio::test]
-async fn a_lost_copy_is_not_rewritten_while_a_controller_may_know_that_it_served() {
-    let (world, mut running) = (lose_the_copy(&[101, 102], |_| Vec::new()).await, JoinSet::new());
+async fn a_target_that_lost_data_is_not_rewritten_if_it_may_have_served() {
+    let (world, mut running) =
+        (simulate_target_data_loss(&[101, 102], |_| Vec::new()).await, JoinSet::new());
     let mut first = world.start(101, &mut running).await;
-    until(&mut first, |reply, hint| {
+    wait_for_mode(&mut first, |reply, hint| {
         reply.problem.contains("controller 102") || hint.generation == 2
     })
     .await;
-    assert_eq!(world.store(&ensemble(), 2).load().await.unwrap().1, ClusterImage::default());
+    assert_eq!(world.store(&zookeeper_store(), 2).load().await.unwrap().1, ClusterImage::default());
 }
 
 #[tokio::test]
-async fn a_target_that_another_cluster_took_after_the_plan_is_not_written() {
-    let (world, mut running) = (Arc::new(World::default()), JoinSet::new());
+async fn a_target_claimed_by_another_cluster_is_not_overwritten() {
+    let (world, mut running) = (Arc::new(SwitchCluster::default()), JoinSet::new());
     let mut only = world.start(101, &mut running).await;
     let home = world.store(&initial_store(), FIRST_GENERATION);
     home.elect(101);
-    until(&mut only, |reply, _| reply.active).await;
-    change(&mut only, "zookeeper").await;
-    let target = world.newest(1).await;
+    wait_for_mode(&mut only, |reply, _| reply.active).await;
+    switch_mode(&mut only, "zookeeper").await;
+    let target = world.wait_for_newest_store(1).await;
     let topic = Topic { name: "theirs".into(), id: Uuid::new_v4(), partitions: 0 };
     target.commit(target.elect(9), &[Record::Topic(topic)]).await.unwrap();
     let before = target.load().await.unwrap();
     target.elect(101);
-    let decided = |reply: &DescribeModeReply, hint: &Hint| {
+    let decided = |reply: &DescribeModeReply, hint: &StoreHint| {
         reply.active && (reply.problem.contains("another cluster") || hint.generation == 2)
     };
-    until(&mut only, decided).await;
+    wait_for_mode(&mut only, decided).await;
     assert!(target.load().await.unwrap() == before, "the target was overwritten");
 
     // Restart the controller. It must not open the target store, which belongs to another cluster,
@@ -557,19 +563,23 @@ async fn a_target_that_another_cluster_took_after_the_plan_is_not_written() {
     running.shutdown().await;
     home.elect(101);
     let mut only = world.start(101, &mut running).await;
-    until(&mut only, decided).await;
+    wait_for_mode(&mut only, decided).await;
     assert_eq!(*world.opened.borrow(), 1);
-    change(&mut only, "").await;
-    assert!(try_change(&mut only, "zookeeper").await[0].contains("another cluster"));
+    switch_mode(&mut only, "").await;
+    assert!(try_switch_mode(&mut only, "zookeeper").await[0].contains("another cluster"));
 }
 
 #[tokio::test]
-async fn a_complete_raft_copy_outweighs_an_edited_source() {
-    let (world, mut running) = (Arc::new(World::default()), JoinSet::new());
+async fn a_complete_raft_copy_is_preferred_to_an_edited_source_store() {
+    let (world, mut running) = (Arc::new(SwitchCluster::default()), JoinSet::new());
     let raft = Store::Raft { group: Uuid::new_v4(), voters: Vec::new() };
-    let (source, target) = (world.store(&ensemble(), 1), world.store(&raft, 2));
-    let planned =
-        ModeRecord { generation: 1, serves: ensemble(), next: Some(raft.clone()), left_at_ms: 0 };
+    let (source, target) = (world.store(&zookeeper_store(), 1), world.store(&raft, 2));
+    let planned = ModeRecord {
+        generation: 1,
+        serves: zookeeper_store(),
+        next: Some(raft.clone()),
+        left_at_ms: 0,
+    };
     let topic = Topic { name: "orders".into(), id: Uuid::new_v4(), partitions: 0 };
     let mut records = vec![Record::Mode(planned), Record::Topic(topic)];
     let epoch = source.elect(9);
@@ -583,14 +593,15 @@ async fn a_complete_raft_copy_outweighs_an_edited_source() {
         .commit(epoch, &[Record::TopicRemoved("orders".into()), Record::Mode(left)])
         .await
         .unwrap();
-    let hint = Hint { generation: 1, home: ensemble(), target: Some(raft), lost_before: 0 };
+    let hint =
+        StoreHint { generation: 1, home: zookeeper_store(), target: Some(raft), lost_before: 0 };
     world.hints.lock().unwrap().insert(101, hint);
-    until(&mut world.start(101, &mut running).await, |_, hint| hint.generation == 2).await;
+    wait_for_mode(&mut world.start(101, &mut running).await, |_, hint| hint.generation == 2).await;
     assert!(target.load().await.unwrap().1.topics.contains_key("orders"));
 }
 
 #[test]
 fn a_hint_without_lost_before_is_readable() {
     let old = r#"{"generation":2,"home":{"ZooKeeper":{"connect":"zk1:2181"}},"target":null}"#;
-    assert_eq!(serde_json::from_str::<Hint>(old).unwrap().lost_before, 0);
+    assert_eq!(serde_json::from_str::<StoreHint>(old).unwrap().lost_before, 0);
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::{CLUSTER, Ensemble, WAIT_TIMEOUT, create_topic, submit};
+use crate::support::{CLUSTER, TestCluster, WAIT_TIMEOUT, create_topic, submit};
 use grpc::DescribeQuorumRequest;
 use grpc::auth::Credentials;
 use grpc::client::ControllerClient;
@@ -10,7 +10,7 @@ use metadata::{Command, ControllerId, MetadataStore};
 use tokio::time::timeout;
 
 /// Asks for the active controller, as a broker does when it gets no responses.
-async fn active(client: &mut ControllerClient) -> ControllerId {
+async fn active_controller(client: &mut ControllerClient) -> ControllerId {
     let request = DescribeQuorumRequest {
         cluster_id: CLUSTER.into(),
         seeks_active: true,
@@ -21,14 +21,14 @@ async fn active(client: &mut ControllerClient) -> ControllerId {
 
 #[tokio::test]
 async fn an_elected_controller_is_not_reported_active_while_loading() {
-    let ensemble = Ensemble::new();
+    let ensemble = TestCluster::new();
     let controller = ensemble.start(101).await;
     let mut client = controller.client(Credentials::none()).await;
-    let loading = ensemble.store.hold_loads().await;
+    let loading = ensemble.store.block_loads().await;
     ensemble.elect(&controller);
-    assert_eq!(active(&mut client).await, -1);
+    assert_eq!(active_controller(&mut client).await, -1);
     drop(loading);
-    while active(&mut client).await != 101 {
+    while active_controller(&mut client).await != 101 {
         tokio::task::yield_now().await;
     }
     assert!(submit(&mut client, &[Command::Reconcile]).await.unwrap().not_active.is_none());
@@ -36,11 +36,11 @@ async fn an_elected_controller_is_not_reported_active_while_loading() {
 
 #[tokio::test]
 async fn a_new_controller_sends_a_broker_only_what_it_missed() {
-    let ensemble = Ensemble::new();
+    let ensemble = TestCluster::new();
     let (old, new) = (ensemble.start(101).await, ensemble.start(102).await);
     ensemble.elect(&old);
     let mut broker = old.broker(1).await;
-    broker.serve().await;
+    broker.register_and_unfence().await;
     broker.disconnect();
     broker.submit(create_topic("missed", vec![1])).await.unwrap();
 
@@ -48,7 +48,7 @@ async fn a_new_controller_sends_a_broker_only_what_it_missed() {
     broker.client = new.client(Credentials::none()).await;
     broker.submit(Command::Reconcile).await.unwrap();
     broker.watch().await;
-    let update = broker.update().await.unwrap();
+    let update = broker.apply_next_update().await.unwrap();
     assert!(!update.full, "it has all but one commit");
     assert!(broker.image.topics.contains_key("missed"));
 }
@@ -57,19 +57,19 @@ async fn a_new_controller_sends_a_broker_only_what_it_missed() {
 /// though it can still reach the quorum.
 #[tokio::test]
 async fn a_controller_partitioned_from_all_brokers_transfers_leadership() {
-    let ensemble = Ensemble {
+    let ensemble = TestCluster {
         session_timeout: Duration::from_millis(400),
         fence_on_process_death: false,
-        ..Ensemble::new()
+        ..TestCluster::new()
     };
     let (partitioned, reachable) = (ensemble.start(101).await, ensemble.start(102).await);
     ensemble.elect(&partitioned);
     let mut broker = partitioned.broker(1).await;
-    broker.serve().await;
+    broker.register_and_unfence().await;
 
     broker.client = reachable.client(Credentials::none()).await;
     let found = async {
-        while active(&mut broker.client).await != 102 {
+        while active_controller(&mut broker.client).await != 102 {
             tokio::task::yield_now().await;
         }
     };
@@ -78,16 +78,16 @@ async fn a_controller_partitioned_from_all_brokers_transfers_leadership() {
 
 #[tokio::test]
 async fn dead_brokers_are_fenced_without_a_controller_failover() {
-    let ensemble = Ensemble {
+    let ensemble = TestCluster {
         session_timeout: Duration::from_millis(400),
         fence_on_process_death: false,
-        ..Ensemble::new()
+        ..TestCluster::new()
     };
     let (active, _other) = (ensemble.start(101).await, ensemble.start(102).await);
     ensemble.elect(&active);
     let mut broker = active.broker(1).await;
-    broker.serve().await;
+    broker.register_and_unfence().await;
     // The broker keeps its stream open, but stops sending heartbeats.
-    broker.until(|image| image.brokers[&1].fenced).await;
+    broker.wait_for_image(|image| image.brokers[&1].fenced).await;
     assert_eq!(ensemble.store.leadership().borrow().leader, Some(101));
 }

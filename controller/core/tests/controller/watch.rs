@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use controller_core::watch::{Change, Connection, Connections, Publication, Snapshot};
+use controller_core::watch::{Change, Connection, Connections, MetadataPublisher, Snapshot};
 use futures::{FutureExt, Stream, StreamExt};
 use grpc::{Leases, MetadataBatch};
 use metadata::contract::partition;
@@ -18,13 +18,13 @@ fn topic(name: &str, partitions: i32) -> Vec<Record> {
 
 /// A fake controller that publishes metadata images to the streams under test.
 #[derive(Default)]
-struct Source {
-    publication: Publication,
+struct FakeController {
+    publication: MetadataPublisher,
     image: ClusterImage,
     offset: u64,
 }
 
-impl Source {
+impl FakeController {
     fn commit(&mut self, records: &[Record]) {
         records.iter().for_each(|record| self.image.apply(record));
         let change = Change { after: self.offset, records: records.to_vec() };
@@ -53,7 +53,7 @@ struct Broker {
 
 impl Broker {
     /// Applies one update, or returns `None` if none is ready.
-    fn update(&mut self) -> Option<MetadataBatch> {
+    fn apply_next_update(&mut self) -> Option<MetadataBatch> {
         let mut next: Option<ClusterImage> = None;
         loop {
             let batch = self.stream.next().now_or_never()??.unwrap();
@@ -80,61 +80,61 @@ impl Broker {
 }
 
 #[test]
-fn a_new_broker_gets_the_image_in_chunks_and_then_what_changes() {
-    let mut source = Source::default();
+fn a_new_broker_gets_the_image_in_chunks_and_then_deltas() {
+    let mut source = FakeController::default();
     source.commit(&topic("large", 40_000));
     let mut broker = source.stream(None);
-    let batch = broker.update().unwrap();
+    let batch = broker.apply_next_update().unwrap();
     assert!(batch.full && broker.messages > 1);
     assert_eq!(broker.image, source.image);
-    assert!(broker.update().is_none());
+    assert!(broker.apply_next_update().is_none());
 
     source.commit(&topic("small", 1));
-    let batch = broker.update().unwrap();
+    let batch = broker.apply_next_update().unwrap();
     assert!(!batch.full && batch.records.len() < 1000);
     assert_eq!((batch.offset, &broker.image), (2, &source.image));
 }
 
 #[test]
 fn a_slow_broker_gets_one_delta_for_many_changes() {
-    let mut source = Source::default();
+    let mut source = FakeController::default();
     source.commit(&topic("first", 1));
     let mut broker = source.stream(None);
-    broker.update().unwrap();
+    broker.apply_next_update().unwrap();
     for index in 0..200 {
         source.commit(&topic(&format!("{index:0>width$}", width = index + 6), 1));
         source.commit(&[Record::TopicRemoved("first".into())]);
     }
-    let batch = broker.update().unwrap();
+    let batch = broker.apply_next_update().unwrap();
     assert_eq!((batch.full, batch.offset), (false, 401));
     assert_eq!(broker.image, source.image);
-    assert!(broker.update().is_none());
+    assert!(broker.apply_next_update().is_none());
 }
 
 #[test]
 fn a_broker_that_reconnects_soon_gets_a_delta() {
-    let mut source = Source::default();
+    let mut source = FakeController::default();
     source.commit(&topic("first", 1));
     let mut broker = source.stream(None);
-    broker.update().unwrap();
+    broker.apply_next_update().unwrap();
     source.commit(&topic("second", 1));
     source.commit(&topic("third-one", 1));
 
     let again = Broker { image: broker.image.clone(), ..source.stream(Some((EPOCH, 1))) };
     broker = again;
-    assert!(!broker.update().unwrap().full);
+    assert!(!broker.apply_next_update().unwrap().full);
     assert_eq!(broker.image, source.image);
 
     // An up-to-date broker still gets an empty update, with the controller epoch and lease
     // settings.
     broker = Broker { image: broker.image.clone(), ..source.stream(Some((EPOCH, 3))) };
-    let batch = broker.update().unwrap();
+    let batch = broker.apply_next_update().unwrap();
     assert!(!batch.full && codec::decode_records(&batch.records).unwrap().is_empty());
 }
 
 #[test]
 fn a_broker_at_an_uncached_position_gets_the_full_image() {
-    let mut source = Source::default();
+    let mut source = FakeController::default();
     source.commit(&topic("first", 1));
     for incarnation in 0..100 {
         source.commit(&[Record::Controller(Controller {
@@ -147,38 +147,38 @@ fn a_broker_at_an_uncached_position_gets_the_full_image() {
     let elsewhere = ControllerEpoch { generation: 2, ..EPOCH };
     for has in [(EPOCH, 1), (EPOCH, 10_000), (elsewhere, 101)] {
         let mut broker = source.stream(Some(has));
-        assert!(broker.update().unwrap().full, "{has:?}");
+        assert!(broker.apply_next_update().unwrap().full, "{has:?}");
         assert_eq!(broker.image, source.image);
     }
 }
 
 #[test]
-fn an_offset_means_the_same_under_the_next_controller() {
-    let mut source = Source::default();
+fn a_broker_resumes_from_its_offset_after_a_controller_failover() {
+    let mut source = FakeController::default();
     source.commit(&topic("first", 1));
     let mut broker = source.stream(None);
-    broker.update().unwrap();
+    broker.apply_next_update().unwrap();
     let next = ControllerEpoch { term: 4, ..EPOCH };
     source.publish(next, None);
     assert!(broker.has_ended());
     let mut again = Broker { image: broker.image, ..source.stream(Some((EPOCH, 1))) };
-    let batch = again.update().unwrap();
+    let batch = again.apply_next_update().unwrap();
     assert_eq!((batch.full, batch.epoch.unwrap().term), (false, 4));
 }
 
 #[test]
-fn an_offset_of_the_store_before_a_switch_is_another_state() {
-    let mut source = Source::default();
+fn an_offset_from_before_a_mode_switch_does_not_match_the_new_store() {
+    let mut source = FakeController::default();
     source.commit(&topic("first", 1));
     let mut broker = source.stream(None);
-    broker.update().unwrap();
+    broker.apply_next_update().unwrap();
     // Simulate a mode switch. The new metadata store numbers its offsets independently, so the same
     // offset refers to a different image than in the old store.
     let next = ControllerEpoch { generation: 2, term: 1 };
     topic("second", 1).iter().for_each(|record| source.image.apply(record));
     source.publish(next, None);
     let mut other = source.stream(None);
-    other.update().unwrap();
+    other.apply_next_update().unwrap();
     let records = topic("third-one", 1);
     records.iter().for_each(|record| source.image.apply(record));
     source.offset += 1;
@@ -188,19 +188,19 @@ fn an_offset_of_the_store_before_a_switch_is_another_state() {
     // not the one that was cached for the other.
     let mut again = Broker { image: broker.image, ..source.stream(Some((EPOCH, 1))) };
     for broker in [&mut again, &mut other] {
-        assert!(!broker.update().unwrap().full);
+        assert!(!broker.apply_next_update().unwrap().full);
         assert_eq!(broker.image, source.image);
     }
 }
 
 #[test]
 fn streams_end_with_the_controllers_term() {
-    let mut source = Source::default();
+    let mut source = FakeController::default();
     assert!(source.stream(None).has_ended());
     source.commit(&topic("first", 1));
     let mut broker = source.stream(None);
-    broker.update().unwrap();
-    source.publication.withdraw();
+    broker.apply_next_update().unwrap();
+    source.publication.end_streams();
     assert!(broker.has_ended());
 
     let mut broker = source.stream(None);
@@ -214,14 +214,14 @@ fn a_connection_counts_its_streams_and_remembers_that_it_broke() {
     let mut changes = connections.subscribe();
     let first = connections.open(1, 10);
     let second = connections.open(1, 10);
-    assert_eq!(connections.streams(1, 10), Some(2));
-    assert_eq!(connections.streams(1, 11), None);
+    assert_eq!(connections.stream_count(1, 10), Some(2));
+    assert_eq!(connections.stream_count(1, 11), None);
     changes.mark_unchanged();
     drop(first);
     assert!(!changes.has_changed().unwrap());
     drop(second);
     assert!(changes.has_changed().unwrap());
-    assert_eq!(connections.streams(1, 10), Some(0));
+    assert_eq!(connections.stream_count(1, 10), Some(0));
 
     // Closing a stream from an older broker epoch must not change the stream count of the current
     // broker epoch.
@@ -230,9 +230,9 @@ fn a_connection_counts_its_streams_and_remembers_that_it_broke() {
     drop(old);
     let expected = Connection { broker_epoch: 21, streams: 1 };
     assert_eq!(connections.subscribe().borrow().get(&2), Some(&expected));
-    connections.begin();
-    assert_eq!(connections.streams(1, 10), None);
-    assert_eq!(connections.streams(2, 21), Some(1));
+    connections.clear_disconnected();
+    assert_eq!(connections.stream_count(1, 10), None);
+    assert_eq!(connections.stream_count(2, 21), Some(1));
     drop(new);
-    assert_eq!(connections.streams(2, 21), Some(0));
+    assert_eq!(connections.stream_count(2, 21), Some(0));
 }

@@ -99,7 +99,7 @@ fn meta() -> SnapshotMeta {
     }
 }
 
-fn add_values(samples: &mut Samples) {
+fn add_value_samples(samples: &mut Samples) {
     samples.add::<format::LogId, _>("log-id", log_id(300, 70_000));
     samples.add::<format::LogId, _>("log-id-max", log_id(u64::MAX, u64::MAX - 1));
     samples.add::<format::Vote, _>("vote", candidate());
@@ -111,7 +111,7 @@ fn add_values(samples: &mut Samples) {
     samples.add::<format::SnapshotMeta, _>("snapshot-meta-empty", SnapshotMeta::default());
 }
 
-fn add_replication(samples: &mut Samples) {
+fn add_replication_samples(samples: &mut Samples) {
     let (previous, commit) = (Some(log_id(299, 69_999)), Some(log_id(298, 69_990)));
     for (name, prev_log_id, entries, leader_commit) in [
         ("append-request", previous, entries().map(|(_, entry)| entry).to_vec(), commit),
@@ -137,7 +137,7 @@ fn add_replication(samples: &mut Samples) {
     samples.add::<messages::SnapshotReply, _>("snapshot-reply", installed);
 }
 
-fn add_elections(samples: &mut Samples) {
+fn add_election_samples(samples: &mut Samples) {
     let last = Some(log_id(300, 70_003));
     let hello = HelloReply { pristine: false, members: vec![key(101), key(102)] };
     samples.add_bytes("hello-reply", &postcard::to_allocvec(&hello).unwrap());
@@ -149,7 +149,7 @@ fn add_elections(samples: &mut Samples) {
         let request = VoteRequest { vote: candidate(), last_log_id, leadership_transfer_from };
         let bytes = postcard::to_allocvec(&messages::VoteRequest::from(request.clone())).unwrap();
         let decoded: messages::VoteRequest = postcard::from_bytes(&bytes).unwrap();
-        assert_eq!(decoded.received_by(Some(leader())), request, "{name}");
+        assert_eq!(decoded.into_openraft_request(Some(leader())), request, "{name}");
         samples.add_bytes(name, &bytes);
     }
     for (name, reply) in [
@@ -173,7 +173,7 @@ fn add_elections(samples: &mut Samples) {
     }
 }
 
-async fn add_files(samples: &mut Samples, directory: &Path) {
+async fn add_file_samples(samples: &mut Samples, directory: &Path) {
     let storage = MemoryDisk::new(|| Duration::ZERO).open();
     Database::open(storage.clone(), directory, "cluster", key(101)).await.unwrap();
     samples.add_bytes("identity", &storage.get(IDENTITY).unwrap().unwrap());
@@ -202,7 +202,7 @@ fn a_transfer_overrides_only_the_lease_of_the_preceding_terms_leader() {
     let authorized_at = |own| {
         let leadership_transfer_from = Some(leader());
         let sent = VoteRequest { vote: candidate(), last_log_id: None, leadership_transfer_from };
-        messages::VoteRequest::from(sent).received_by(Some(own)).leadership_transfer_from
+        messages::VoteRequest::from(sent).into_openraft_request(Some(own)).leadership_transfer_from
     };
     assert_eq!(authorized_at(leader()), Some(leader()));
     assert_eq!(authorized_at(Vote::new_committed(299, key(103))), None);
@@ -213,10 +213,10 @@ fn a_transfer_overrides_only_the_lease_of_the_preceding_terms_leader() {
 #[tokio::test]
 async fn stored_and_sent_bytes_are_those_of_the_golden_file() {
     let mut samples = Samples::default();
-    add_values(&mut samples);
-    add_replication(&mut samples);
-    add_elections(&mut samples);
-    add_files(&mut samples, tempfile::tempdir().unwrap().path()).await;
+    add_value_samples(&mut samples);
+    add_replication_samples(&mut samples);
+    add_election_samples(&mut samples);
+    add_file_samples(&mut samples, tempfile::tempdir().unwrap().path()).await;
     let golden = include_str!("../../tests/golden/format-1");
     for (written, pinned) in samples.0.lines().zip(golden.lines()) {
         assert_eq!(written, pinned);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use metadata::MetadataStore;
 use metadata_raft::Addresses;
 
-use crate::support::{Cluster, applied, record, until, value};
+use crate::support::{Cluster, record, value, wait_until, wait_until_applied};
 
 const IDS: [i32; 3] = [1, 2, 3];
 
@@ -15,25 +15,25 @@ fn endpoints(cluster: &Cluster) -> BTreeMap<i32, String> {
 
 /// Waits until every controller's raft membership has the current addresses, and it has applied the
 /// test record named `orders`.
-async fn settled(cluster: &Cluster) {
+async fn wait_for_convergence(cluster: &Cluster) {
     for store in IDS.map(|id| cluster.store(id)) {
         let stored = || store.describe().members.into_iter().map(|it| (it.id, it.endpoint));
-        until(|| stored().eq(endpoints(cluster))).await;
-        applied(store, |image| value(image, "orders").is_some()).await;
+        wait_until(|| stored().eq(endpoints(cluster))).await;
+        wait_until_applied(store, |image| value(image, "orders").is_some()).await;
     }
 }
 
-async fn with_a_record() -> Cluster {
+async fn cluster_with_a_record() -> Cluster {
     let cluster = Cluster::started(IDS, |_| {}).await;
     let (leader, epoch) = cluster.leader().await;
     cluster.store(leader).commit(epoch, &[record("orders", 1)]).await.unwrap();
-    settled(&cluster).await;
+    wait_for_convergence(&cluster).await;
     cluster
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn voters_that_exchange_their_addresses_form_a_quorum() {
-    let mut cluster = with_a_record().await;
+    let mut cluster = cluster_with_a_record().await;
     for id in IDS {
         cluster.stop(id).await;
     }
@@ -41,15 +41,15 @@ async fn voters_that_exchange_their_addresses_form_a_quorum() {
     let voters = endpoints(&cluster);
     cluster.configs.values_mut().for_each(|it| it.addresses.voters = voters.clone());
     cluster.start_all().await;
-    settled(&cluster).await;
+    wait_for_convergence(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn moved_voters_find_each_other_through_the_bootstrap_servers() {
-    let mut cluster = with_a_record().await;
+    let mut cluster = cluster_with_a_record().await;
     for id in IDS {
         cluster.stop(id).await;
-        cluster.reserve(id);
+        cluster.reserve_port(id);
     }
     let endpoints = endpoints(&cluster);
     for (id, config) in &mut cluster.configs {
@@ -57,19 +57,19 @@ async fn moved_voters_find_each_other_through_the_bootstrap_servers() {
         config.addresses.bootstrap_servers = endpoints.values().cloned().collect();
     }
     cluster.start_all().await;
-    settled(&cluster).await;
+    wait_for_convergence(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn voters_move_one_at_a_time_although_the_voter_lists_are_outdated() {
-    let mut cluster = with_a_record().await;
+    let mut cluster = cluster_with_a_record().await;
     let outdated = endpoints(&cluster);
     for id in IDS {
         cluster.shut_down(id).await;
-        let own = Some(cluster.reserve(id).endpoint);
+        let own = Some(cluster.reserve_port(id).endpoint);
         cluster.configs.get_mut(&id).unwrap().addresses =
             Addresses { own, voters: outdated.clone(), ..Addresses::default() };
         cluster.start(id).await;
-        settled(&cluster).await;
+        wait_for_convergence(&cluster).await;
     }
 }

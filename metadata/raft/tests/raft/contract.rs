@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::support::Cluster;
 use async_trait::async_trait;
-use metadata::contract::{Contenders, contract};
+use metadata::contract::{StoreFixture, check_store_contract};
 use metadata::{ControllerId, MetadataStore};
 
 /// The raft quorum under test. It forces a new leader by a leadership transfer, or every third time
@@ -16,7 +16,7 @@ struct Quorum {
 }
 
 #[async_trait]
-impl Contenders for Quorum {
+impl StoreFixture for Quorum {
     fn stores(&self) -> Vec<(ControllerId, Arc<dyn MetadataStore>)> {
         let store = |store: &Arc<_>| -> Arc<dyn MetadataStore> { Arc::clone(store) as _ };
         self.cluster.nodes.iter().map(|(id, node)| (*id, store(&node.store))).collect()
@@ -57,6 +57,6 @@ async fn a_quorum_satisfies_the_store_contract() {
     })
     .await;
     let mut quorum = Quorum { cluster, deposed: 0 };
-    let checked = tokio::time::timeout(Duration::from_secs(300), contract(&mut quorum));
+    let checked = tokio::time::timeout(Duration::from_secs(300), check_store_contract(&mut quorum));
     checked.await.expect("within the time limit");
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use metadata::{ClusterImage, MetadataStore};
 use metadata_raft::{OpenError, RaftConfig, RaftStore};
 
-use crate::crash::{config, leader_of};
+use crate::crash::{config, wait_for_leader_epoch};
 use crate::support::record;
 
 type Files = BTreeMap<PathBuf, Vec<u8>>;
@@ -17,14 +17,14 @@ const CHECKPOINT: &str = "metadata.checkpoint";
 
 /// Opens a store, commits to it and closes it `runs` times. Returns its files and its final image.
 /// Each reopening makes RocksDB move the write-ahead log into table files.
-async fn written(runs: usize, snapshot_after_entries: u64) -> (Files, ClusterImage) {
+async fn write_store_files(runs: usize, snapshot_after_entries: u64) -> (Files, ClusterImage) {
     let root = tempfile::tempdir().unwrap();
     let mut image = ClusterImage::default();
     for run in 0..runs {
         let store = RaftStore::open(RaftConfig { snapshot_after_entries, ..config(root.path()) })
             .await
             .unwrap();
-        let epoch = leader_of(&store).await;
+        let epoch = wait_for_leader_epoch(&store).await;
         for number in 0..10 {
             store.commit(epoch, &[record(&format!("{run}-{number}"), number)]).await.unwrap();
         }
@@ -78,9 +78,9 @@ fn wal(files: &mut Files) -> &mut Vec<u8> {
 /// Corrupts each of the store's files in turn, and reopens the store after each fault. A file is
 /// deleted, or gets a bit flip, a truncation or a zeroed tail at up to `places` evenly spaced
 /// offsets.
-async fn sweep(places: usize) {
+async fn corrupt_each_file(places: usize) {
     for snapshot_after_entries in [1000, 7] {
-        let (files, image) = written(2, snapshot_after_entries).await;
+        let (files, image) = write_store_files(2, snapshot_after_entries).await;
         assert_eq!(open(&files).await.0.unwrap(), image);
         for (path, bytes) in &files {
             let mut cases = vec![("removed", 0, None)];
@@ -110,18 +110,18 @@ async fn sweep(places: usize) {
 
 #[tokio::test]
 async fn no_corrupt_file_silently_undoes_a_commit() {
-    sweep(4).await;
+    corrupt_each_file(4).await;
 }
 
 #[tokio::test]
 #[ignore = "make soak"]
 async fn soak_no_corrupt_file_silently_undoes_a_commit() {
-    sweep(100).await;
+    corrupt_each_file(100).await;
 }
 
 #[tokio::test]
 async fn a_corrupt_log_is_rejected_and_left_unchanged_even_without_a_checkpoint() {
-    let (mut files, _) = written(2, 1000).await;
+    let (mut files, _) = write_store_files(2, 1000).await;
     files.remove(Path::new(CHECKPOINT));
     for at in (0..100).chain([wal(&mut files).len() / 2]) {
         let mut corrupt = files.clone();
@@ -133,8 +133,8 @@ async fn a_corrupt_log_is_rejected_and_left_unchanged_even_without_a_checkpoint(
 }
 
 #[tokio::test]
-async fn a_removed_directory_is_not_a_new_voter() {
-    let (mut files, _) = written(2, 1000).await;
+async fn a_missing_log_directory_is_reported_as_corruption() {
+    let (mut files, _) = write_store_files(2, 1000).await;
     files.retain(|path, _| !path.starts_with("metadata"));
     let (first, files) = open(&files).await;
     assert!(matches!(first, Err(OpenError::Corrupt(_))));
@@ -143,7 +143,7 @@ async fn a_removed_directory_is_not_a_new_voter() {
 
 #[tokio::test]
 async fn a_torn_write_after_the_last_sync_is_dropped() {
-    let (mut files, image) = written(2, 1000).await;
+    let (mut files, image) = write_store_files(2, 1000).await;
     let record = wal(&mut files)[..12].to_vec();
     let half_written = [&record[..], &[0; 4096]].concat();
     for tail in [&record[..3], &record, &half_written, &[0; 4096], &[0xa5; 500]] {
@@ -162,8 +162,8 @@ async fn a_torn_write_after_the_last_sync_is_dropped() {
 /// checkpoint has lost data, and must be rejected.
 #[tokio::test]
 async fn a_stale_checkpoint_is_accepted_and_a_stale_log_is_not() {
-    let (older, _) = written(1, 1000).await;
-    let (newer, image) = written(2, 1000).await;
+    let (older, _) = write_store_files(1, 1000).await;
+    let (newer, image) = write_store_files(2, 1000).await;
     let with_checkpoint = |mut files: Files, of: &Files| {
         files.extend(of.get(Path::new(CHECKPOINT)).map(|it| (CHECKPOINT.into(), it.clone())));
         files

@@ -35,7 +35,7 @@ pub(crate) fn config(directory: &Path) -> RaftConfig {
     }
 }
 
-pub(crate) async fn leader_of(store: &RaftStore) -> metadata::ControllerEpoch {
+pub(crate) async fn wait_for_leader_epoch(store: &RaftStore) -> metadata::ControllerEpoch {
     let mut leadership = store.leadership();
     eventually(leadership.wait_for(|it| it.leader.is_some())).await.unwrap().epoch
 }
@@ -46,7 +46,7 @@ pub(crate) async fn leader_of(store: &RaftStore) -> metadata::ControllerEpoch {
 async fn child() {
     let Some(directory) = std::env::var_os(DIRECTORY) else { return };
     let store = RaftStore::open(config(Path::new(&directory))).await.unwrap();
-    let epoch = leader_of(&store).await;
+    let epoch = wait_for_leader_epoch(&store).await;
     println!("epoch {}", epoch.term);
     for number in 0.. {
         let name = format!("{}-{number}", epoch.term);
@@ -88,7 +88,7 @@ async fn acknowledged_commits_survive_a_kill() {
     assert!(terms.is_sorted_by(|a, b| a < b), "a vote was forgotten: {terms:?}");
 
     let store = RaftStore::open(config(directory.path())).await.unwrap();
-    let epoch = leader_of(&store).await;
+    let epoch = wait_for_leader_epoch(&store).await;
     assert!(epoch.term > *terms.last().unwrap());
     let (_, image) = store.load().await.unwrap();
     for name in &acknowledged {

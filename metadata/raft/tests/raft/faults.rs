@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
-use crate::support::{Cluster, applied, eventually, record, until, value};
+use crate::support::{Cluster, eventually, record, value, wait_until, wait_until_applied};
 use futures::FutureExt;
 use metadata::{CommitError, MetadataStore};
 use metadata_raft::memory::MemoryDisk;
@@ -17,14 +17,14 @@ use tokio_stream::wrappers::TcpListenerStream;
 
 /// Shortens the election timeout, for tests that must wait for it to expire. The cost is a spurious
 /// election if the test machine stalls for longer than that.
-fn quick(config: &mut metadata_raft::RaftConfig) {
+fn short_election_timeout(config: &mut metadata_raft::RaftConfig) {
     config.election_timeout_ms = 3000;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_isolated_leader_steps_down_and_returns_as_a_follower() {
-    let mut cluster = Cluster::new([1, 2, 3], quick);
-    cluster.wire().await;
+    let mut cluster = Cluster::new([1, 2, 3], short_election_timeout);
+    cluster.insert_proxies().await;
     cluster.start_all().await;
     let (first, old) = cluster.leader().await;
     cluster.store(first).commit(old, &[record("orders", 1)]).await.unwrap();
@@ -44,7 +44,10 @@ async fn an_isolated_leader_steps_down_and_returns_as_a_follower() {
     store.commit(new, &[record("orders", 2)]).await.unwrap();
 
     cluster.rejoin(first);
-    applied(cluster.store(first), |image| value(image, "orders").as_deref() == Some("2")).await;
+    wait_until_applied(cluster.store(first), |image| {
+        value(image, "orders").as_deref() == Some("2")
+    })
+    .await;
     eventually(leadership.wait_for(|it| it.leader == Some(second))).await.unwrap();
     store.commit(new, &[record("orders", 3)]).await.expect("the epoch goes on");
     let stale = cluster.store(first).commit(old, &[record("orders", "late")]).await;
@@ -63,28 +66,28 @@ async fn a_busy_leader_keeps_its_leadership() {
         newer = leadership.wait_for(|it| it.epoch != epoch) => {
             panic!("{:?} after {epoch}", *newer.unwrap())
         }
-        () = cluster.compute(leader, time) => {}
+        () = cluster.block_runtime(leader, time) => {}
     }
     cluster.store(leader).commit(epoch, &[record("orders", 1)]).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_partitioned_follower_does_not_depose_the_leader() {
-    let mut cluster = Cluster::new([1, 2, 3], quick);
-    cluster.wire().await;
+    let mut cluster = Cluster::new([1, 2, 3], short_election_timeout);
+    cluster.insert_proxies().await;
     cluster.start_all().await;
     let (leader, epoch) = cluster.leader().await;
     let follower = [1, 2, 3].into_iter().find(|id| *id != leader).unwrap();
     // A new controller requests votes only after it has replicated the voter set.
-    until(|| cluster.store(follower).describe().members.len() == 3).await;
+    wait_until(|| cluster.store(follower).describe().members.len() == 3).await;
     cluster.isolate(follower);
     let store = cluster.store(leader);
     store.commit(epoch, &[record("orders", 1)]).await.unwrap();
     let other = 6 - leader - follower;
     // Wait until the follower has requested votes more than once.
-    until(|| cluster.wire_between(follower, other).attempts() >= 3).await;
+    wait_until(|| cluster.proxy_between(follower, other).attempts() >= 3).await;
     cluster.rejoin(follower);
-    applied(cluster.store(follower), |image| value(image, "orders").is_some()).await;
+    wait_until_applied(cluster.store(follower), |image| value(image, "orders").is_some()).await;
     let mut leadership = cluster.store(follower).leadership();
     eventually(leadership.wait_for(|it| it.leader == Some(leader))).await.unwrap();
     assert_eq!(leadership.borrow().epoch, epoch);
@@ -93,7 +96,7 @@ async fn a_partitioned_follower_does_not_depose_the_leader() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn followers_acknowledge_heartbeats_while_their_disks_stall() {
-    let mut cluster = Cluster::new([1, 2, 3], quick);
+    let mut cluster = Cluster::new([1, 2, 3], short_election_timeout);
     let stuck = Arc::new(AtomicBool::new(false));
     for id in [1, 2, 3] {
         let stuck = stuck.clone();
@@ -104,15 +107,17 @@ async fn followers_acknowledge_heartbeats_while_their_disks_stall() {
     let (leader, epoch) = cluster.leader().await;
     let store = cluster.nodes[&leader].store.clone();
     let before = store.commit(epoch, &[record("orders", 1)]).await.unwrap();
-    until(|| store.describe().members.iter().all(|it| it.log_end_offset == Some(before))).await;
+    wait_until(|| store.describe().members.iter().all(|it| it.log_end_offset == Some(before)))
+        .await;
 
     stuck.store(true, SeqCst);
     let committing = store.clone();
     tokio::spawn(async move { committing.commit(epoch, &[record("orders", 2)]).await });
     let followers = || cluster.nodes.iter().filter(|(id, _)| **id != leader);
-    until(|| followers().all(|(_, it)| it.store.describe().log_end_offset > Some(before))).await;
+    wait_until(|| followers().all(|(_, it)| it.store.describe().log_end_offset > Some(before)))
+        .await;
     let written = Instant::now();
-    until(|| {
+    wait_until(|| {
         let members = store.describe().members;
         members.iter().all(|it| it.last_contact.is_some_and(|age| age < written.elapsed()))
     })
@@ -125,7 +130,7 @@ async fn followers_acknowledge_heartbeats_while_their_disks_stall() {
 #[tokio::test(flavor = "multi_thread")]
 async fn followers_slower_than_a_heartbeat_interval_are_reconnected() {
     let mut cluster = Cluster::new([1, 2, 3], |_| {});
-    cluster.wire().await;
+    cluster.insert_proxies().await;
     cluster.start_all().await;
     let (leader, epoch) = cluster.leader().await;
     let store = cluster.store(leader);
@@ -134,7 +139,7 @@ async fn followers_slower_than_a_heartbeat_interval_are_reconnected() {
     // Make the round trip longer than a heartbeat interval, but shorter than the election timeout.
     cluster.isolate(leader);
     let followers = || [1, 2, 3].into_iter().filter(|id| *id != leader);
-    until(|| followers().all(|id| cluster.wire_between(leader, id).attempts() > 0)).await;
+    wait_until(|| followers().all(|id| cluster.proxy_between(leader, id).attempts() > 0)).await;
     cluster.slow_down(leader, Duration::from_millis(100));
     cluster.rejoin(leader);
     eventually(async {
@@ -154,7 +159,7 @@ async fn a_lagging_controller_is_sent_a_snapshot() {
     let (leader, epoch) = cluster.leader().await;
     let lagging = [3, 2].into_iter().find(|id| *id != leader).unwrap();
     let behind = cluster.store(leader).commit(epoch, &[record("first", 0)]).await.unwrap();
-    until(|| cluster.store(lagging).describe().log_end_offset >= Some(behind)).await;
+    wait_until(|| cluster.store(lagging).describe().log_end_offset >= Some(behind)).await;
     cluster.kill(lagging);
     let store = cluster.store(leader);
     let mut round = 0;
@@ -166,7 +171,7 @@ async fn a_lagging_controller_is_sent_a_snapshot() {
     store.commit(epoch, &[record("last", 0)]).await.unwrap();
     println!("log begins at {} after {round} commits", store.describe().log_start_offset);
     cluster.start(lagging).await;
-    applied(cluster.store(lagging), |image| value(image, "last").is_some()).await;
+    wait_until_applied(cluster.store(lagging), |image| value(image, "last").is_some()).await;
     let copy = cluster.store(lagging);
     assert_eq!(copy.image().1, cluster.store(leader).load().await.unwrap().1);
     assert!(copy.describe().log_start_offset > behind + 1, "it did not get the log");
@@ -191,7 +196,7 @@ async fn a_lagging_controller_is_sent_a_snapshot() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wiped_voter_has_no_vote_until_it_is_added_again() {
-    let mut cluster = Cluster::started([1, 2, 3], quick).await;
+    let mut cluster = Cluster::started([1, 2, 3], short_election_timeout).await;
     let (leader, epoch) = cluster.leader().await;
     let [wiped, other] = [1, 2, 3].into_iter().filter(|id| *id != leader).collect::<Vec<_>>()[..]
     else {
@@ -222,17 +227,20 @@ async fn a_wiped_voter_has_no_vote_until_it_is_added_again() {
     cluster.kill(other);
     let store = cluster.store(leader);
     store.commit(epoch, &[record("orders", 2)]).await.expect("two of three");
-    applied(cluster.store(wiped), |image| value(image, "orders").as_deref() == Some("2")).await;
+    wait_until_applied(cluster.store(wiped), |image| {
+        value(image, "orders").as_deref() == Some("2")
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn wiped_controllers_do_not_bootstrap_a_second_quorum() {
-    let mut cluster = Cluster::new([1, 2, 3], quick);
-    cluster.wire().await;
+    let mut cluster = Cluster::new([1, 2, 3], short_election_timeout);
+    cluster.insert_proxies().await;
     cluster.start_all().await;
     let (leader, epoch) = cluster.leader().await;
     let offset = cluster.store(leader).commit(epoch, &[record("orders", 1)]).await.unwrap();
-    applied(cluster.store(3), |image| value(image, "orders").is_some()).await;
+    wait_until_applied(cluster.store(3), |image| value(image, "orders").is_some()).await;
     [1, 2, 3].into_iter().for_each(|id| cluster.kill(id));
     // Wipe two of the three controllers while controller 3, which still has its data, is down. They
     // must not bootstrap a new quorum.
@@ -241,7 +249,7 @@ async fn wiped_controllers_do_not_bootstrap_a_second_quorum() {
         cluster.start(id).await;
     }
     cluster.isolate(3);
-    until(|| cluster.wire_between(1, 3).attempts() >= 3).await;
+    wait_until(|| cluster.proxy_between(1, 3).attempts() >= 3).await;
     for id in [1, 2] {
         assert!(cluster.store(id).describe().members.is_empty());
     }
@@ -260,7 +268,7 @@ async fn leadership_is_handed_over_without_waiting() {
     let successor = [1, 2, 3].into_iter().find(|id| *id != first).unwrap();
     cluster.store(first).commit(old, &[record("orders", 1)]).await.unwrap();
     let members = || cluster.store(first).describe().members;
-    until(|| members().iter().all(|it| it.id == first || it.last_contact.is_some())).await;
+    wait_until(|| members().iter().all(|it| it.id == first || it.last_contact.is_some())).await;
     let start = Instant::now();
     cluster.store(first).transfer_leadership(Some(successor)).await.unwrap();
     let (second, new) = cluster.leader_after(old).await;
@@ -284,7 +292,7 @@ async fn a_leader_votes_for_its_successor_despite_its_lease() {
     let (first, old) = cluster.leader().await;
     cluster.store(first).commit(old, &[record("orders", 1)]).await.unwrap();
     let members = || cluster.store(first).describe().members;
-    until(|| members().iter().all(|it| it.last_contact.is_some())).await;
+    wait_until(|| members().iter().all(|it| it.last_contact.is_some())).await;
     cluster.store(first).transfer_leadership(None).await.unwrap();
     let (second, new) = cluster.leader_after(old).await;
     assert_eq!((second, new.term), (3 - first, old.term + 1));
@@ -292,18 +300,18 @@ async fn a_leader_votes_for_its_successor_despite_its_lease() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_quorum_grows_and_shrinks() {
-    let mut cluster = Cluster::started([1], quick).await;
+    let mut cluster = Cluster::started([1], short_election_timeout).await;
     let (_, epoch) = cluster.leader().await;
     cluster.store(1).commit(epoch, &[record("orders", 1)]).await.unwrap();
     for id in [2, 3] {
-        let voter = cluster.configure_new(id, quick);
+        let voter = cluster.configure_new(id, short_election_timeout);
         cluster.start(id).await;
         cluster.store(1).add_voter(voter).await.unwrap();
     }
     let view = cluster.store(1).describe();
     assert_eq!(view.leader, Some(1));
     assert!(view.members.iter().all(|member| member.voter));
-    until(|| {
+    wait_until(|| {
         let view = cluster.store(1).describe();
         view.members.iter().all(|member| member.log_end_offset == view.log_end_offset)
     })
@@ -326,7 +334,7 @@ async fn the_quorum_grows_and_shrinks() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_voter_change_completes_after_its_caller_is_cancelled() {
-    let cluster = Cluster::started([1, 2, 3], quick).await;
+    let cluster = Cluster::started([1, 2, 3], short_election_timeout).await;
     let (leader, epoch) = cluster.leader().await;
     let store = cluster.store(leader);
     store.commit(epoch, &[record("orders", 1)]).await.unwrap();
@@ -335,15 +343,15 @@ async fn a_voter_change_completes_after_its_caller_is_cancelled() {
     // Cancel the call after its first poll. The removal must still complete.
     let outcome = store.remove_voter(leaving, directory_id).now_or_never();
     assert_eq!(outcome, None);
-    until(|| store.describe().members.len() == 2).await;
+    wait_until(|| store.describe().members.len() == 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn adding_a_voter_waits_until_it_has_opened_the_group() {
-    let mut cluster = Cluster::started([1], quick).await;
+    let mut cluster = Cluster::started([1], short_election_timeout).await;
     let (_, epoch) = cluster.leader().await;
     cluster.store(1).commit(epoch, &[record("orders", 1)]).await.unwrap();
-    let mut voter = cluster.configure_new(2, quick);
+    let mut voter = cluster.configure_new(2, short_election_timeout);
     cluster.start(2).await;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     voter.endpoint = listener.local_addr().unwrap().to_string();
@@ -361,10 +369,10 @@ async fn adding_a_voter_waits_until_it_has_opened_the_group() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_controller_with_its_own_quorum_cannot_be_added() {
-    let mut cluster = Cluster::started([1], quick).await;
+    let mut cluster = Cluster::started([1], short_election_timeout).await;
     let (_, epoch) = cluster.leader().await;
     cluster.store(1).commit(epoch, &[record("orders", 1)]).await.unwrap();
-    let voter = cluster.configure_new(2, quick);
+    let voter = cluster.configure_new(2, short_election_timeout);
     cluster.configs.get_mut(&2).unwrap().initial_controllers = vec![voter.clone()];
     cluster.start(2).await;
     let mut leadership = cluster.store(2).leadership();
@@ -385,7 +393,7 @@ async fn a_failed_snapshot_write_does_not_stop_raft() {
         }
     };
     commit(0..30).await;
-    until(|| store.describe().snapshot_offset.is_some()).await;
+    wait_until(|| store.describe().snapshot_offset.is_some()).await;
     let first = store.describe().snapshot_offset.unwrap();
     // Make the next snapshots fail by creating directories at their paths.
     for index in first + 1..first + 400 {
@@ -409,25 +417,25 @@ async fn a_first_snapshot_that_fails_is_retried_later() {
     for round in 0..80 {
         store.commit(epoch, &[record("orders", round)]).await.unwrap();
     }
-    until(|| store.describe().snapshot_offset >= Some(50)).await;
+    wait_until(|| store.describe().snapshot_offset >= Some(50)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_name_that_led_to_the_wrong_controller_is_resolved_again() {
-    let mut cluster = Cluster::new([1, 2], quick);
-    cluster.wire().await;
+async fn a_hostname_that_reached_the_wrong_controller_is_resolved_again() {
+    let mut cluster = Cluster::new([1, 2], short_election_timeout);
+    cluster.insert_proxies().await;
     // Run twice: the first iteration tests the quorum's bootstrap, and the second tests an election
     // after a restart.
     for round in 0..2 {
-        let before = cluster.wire_between(1, 2).connections();
-        let reverse = cluster.wire_between(2, 1).connections();
-        let second = cluster.wire_between(1, 2).redirect(cluster.ports[&1]);
-        let first = cluster.wire_between(2, 1).redirect(second);
+        let before = cluster.proxy_between(1, 2).connections();
+        let reverse = cluster.proxy_between(2, 1).connections();
+        let second = cluster.proxy_between(1, 2).redirect(cluster.ports[&1]);
+        let first = cluster.proxy_between(2, 1).redirect(second);
         cluster.start_all().await;
-        until(|| cluster.wire_between(1, 2).connections() > before).await;
-        until(|| round == 0 || cluster.wire_between(2, 1).connections() > reverse).await;
-        cluster.wire_between(1, 2).redirect(second);
-        cluster.wire_between(2, 1).redirect(first);
+        wait_until(|| cluster.proxy_between(1, 2).connections() > before).await;
+        wait_until(|| round == 0 || cluster.proxy_between(2, 1).connections() > reverse).await;
+        cluster.proxy_between(1, 2).redirect(second);
+        cluster.proxy_between(2, 1).redirect(first);
         let (leader, epoch) = cluster.leader().await;
         cluster.store(leader).commit(epoch, &[record("orders", round)]).await.unwrap();
         cluster.stop(1).await;
@@ -465,7 +473,7 @@ async fn a_directory_belongs_to_one_controller() {
 async fn a_controller_with_another_secret_cannot_be_added() {
     let secret = |text: &str| grpc::auth::Secret::new(text.as_bytes());
     let mut cluster = Cluster::started([1, 2, 3], |config| {
-        quick(config);
+        short_election_timeout(config);
         config.secret = secret("the secret of this cluster");
     })
     .await;
@@ -502,7 +510,7 @@ async fn as_root_a_controller_survives_a_disk_that_its_first_snapshot_fills() {
     for round in 200..300 {
         store.commit(epoch, &[record("orders", round)]).await.unwrap();
     }
-    until(|| store.describe().snapshot_offset.is_some()).await;
+    wait_until(|| store.describe().snapshot_offset.is_some()).await;
     cluster.stop(1).await;
     cluster.start(1).await;
     cluster.leader().await;

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use crate::support::{Cluster, applied, record, value};
+use crate::support::{Cluster, record, value, wait_until_applied};
 use metadata::{CommitError, ControllerEpoch, MetadataStore};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -25,7 +25,10 @@ async fn three_controllers_started_together_elect_and_commit() {
     assert_eq!(value(&image, "orders").as_deref(), Some("99"));
     assert!(offset >= 100);
     for id in [1, 2, 3] {
-        applied(cluster.store(id), |image| value(image, "orders").as_deref() == Some("99")).await;
+        wait_until_applied(cluster.store(id), |image| {
+            value(image, "orders").as_deref() == Some("99")
+        })
+        .await;
     }
 }
 
@@ -53,7 +56,10 @@ async fn a_dead_leader_is_replaced_and_its_epoch_is_fenced() {
     store.commit(new, &[record("orders", 3)]).await.unwrap();
 
     cluster.start(first).await;
-    applied(cluster.store(first), |image| value(image, "orders").as_deref() == Some("3")).await;
+    wait_until_applied(cluster.store(first), |image| {
+        value(image, "orders").as_deref() == Some("3")
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

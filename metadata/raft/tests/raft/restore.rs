@@ -5,7 +5,7 @@ use std::process::Command;
 
 use metadata::MetadataStore;
 
-use crate::support::{Cluster, applied, record, until, value};
+use crate::support::{Cluster, record, value, wait_until, wait_until_applied};
 
 async fn stop_and_back_up(cluster: &mut Cluster, id: i32) {
     cluster.stop(id).await;
@@ -23,7 +23,7 @@ async fn restore_and_start(cluster: &mut Cluster, id: i32) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_voter_that_knows_another_leader_of_the_term_follows_again() {
+async fn a_voter_rejoins_after_a_restore_elects_a_second_leader_in_its_term() {
     let mut cluster = Cluster::started([1, 2, 3], |_| {}).await;
     let (newest, epoch) = cluster.leader().await;
     let (first, second) = (newest % 3 + 1, (newest + 1) % 3 + 1);
@@ -31,7 +31,10 @@ async fn a_voter_that_knows_another_leader_of_the_term_follows_again() {
     // therefore has the longer log, and wins the election after the restore.
     for id in [first, second] {
         cluster.store(newest).commit(epoch, &[record("orders", id)]).await.unwrap();
-        applied(cluster.store(id), |image| value(image, "orders") == Some(id.to_string())).await;
+        wait_until_applied(cluster.store(id), |image| {
+            value(image, "orders") == Some(id.to_string())
+        })
+        .await;
         stop_and_back_up(&mut cluster, id).await;
         cluster.start(id).await;
     }
@@ -48,7 +51,7 @@ async fn a_voter_that_knows_another_leader_of_the_term_follows_again() {
     assert_eq!(cluster.leader().await.0, second);
     cluster.start(newest).await;
     let leader = |id: i32| cluster.store(id).leadership().borrow().leader;
-    until(|| leader(newest).is_some() && leader(newest) == leader(second)).await;
+    wait_until(|| leader(newest).is_some() && leader(newest) == leader(second)).await;
 }
 
 /// Commits the values 1 to `count`, and waits until all running voters have applied them.
@@ -58,13 +61,14 @@ async fn commit_values(cluster: &Cluster, name: &str, count: u32) {
         cluster.store(leader).commit(epoch, &[record(name, n)]).await.unwrap();
     }
     for node in cluster.nodes.values() {
-        applied(&node.store, |image| value(image, name) == Some(count.to_string())).await;
+        wait_until_applied(&node.store, |image| value(image, name) == Some(count.to_string()))
+            .await;
     }
 }
 
 /// Runs a scenario in which two voters are restored from backups and elect a leader. The third
 /// voter then rejoins with a longer committed log.
-async fn return_to_a_restored_majority(snapshot_after_entries: u64) {
+async fn rejoin_a_restored_majority(snapshot_after_entries: u64) {
     let mut cluster =
         Cluster::started([1, 2, 3], |it| it.snapshot_after_entries = snapshot_after_entries).await;
     commit_values(&cluster, "shared", 1).await;
@@ -85,21 +89,21 @@ async fn return_to_a_restored_majority(snapshot_after_entries: u64) {
 
     cluster.start(newest).await;
     let store = cluster.store(newest);
-    until(|| store.divergence().is_some()).await;
+    wait_until(|| store.divergence().is_some()).await;
     let message = store.divergence().unwrap().to_string();
     assert!(message.contains(&format!("forked: controller {newest} has committed")), "{message}");
     let (leader, _) = cluster.leader().await;
-    until(|| store.leadership().borrow().leader == Some(leader)).await;
+    wait_until(|| store.leadership().borrow().leader == Some(leader)).await;
     let (_, image) = store.read().unwrap();
     assert_eq!((value(&image, "orders"), value(&image, "fork")), (Some("40".into()), None));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_voter_rejects_entries_that_contradict_its_committed_log() {
-    return_to_a_restored_majority(10_000).await;
+    rejoin_a_restored_majority(10_000).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_voter_rejects_a_leader_that_has_purged_the_start_of_its_fork() {
-    return_to_a_restored_majority(4).await;
+    rejoin_a_restored_majority(4).await;
 }

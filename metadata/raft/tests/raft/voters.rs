@@ -3,7 +3,7 @@
 use metadata::MetadataStore;
 use metadata_raft::QuorumError;
 
-use crate::support::{Cluster, record, until};
+use crate::support::{Cluster, record, wait_until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_the_dead_voter_of_three_can_be_removed() {
@@ -24,12 +24,12 @@ async fn only_the_dead_voter_of_three_can_be_removed() {
         assert_eq!(store.describe().members.len(), 3);
     }
     store.remove_voter(dead, cluster.configs[&dead].directory_id).await.unwrap();
-    until(|| store.describe().members.len() == 2).await;
+    wait_until(|| store.describe().members.len() == 2).await;
     store.commit(epoch, &[record("orders", 4)]).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_two_removals_that_are_each_safe_only_one_is_made() {
+async fn only_one_of_two_concurrent_voter_removals_succeeds() {
     let mut cluster = Cluster::started([1, 2, 3, 4], |_| {}).await;
     let (leader, epoch) = cluster.leader().await;
     let others: Vec<i32> = (1..=4).filter(|id| *id != leader).collect();
@@ -40,5 +40,5 @@ async fn of_two_removals_that_are_each_safe_only_one_is_made() {
     let (first, second) = tokio::join!(remove(others[1]), remove(others[2]));
     assert_ne!(first.is_ok(), second.is_ok(), "{first:?} {second:?}");
     store.commit(epoch, &[record("orders", 2)]).await.unwrap();
-    until(|| store.describe().members.len() == 3).await;
+    wait_until(|| store.describe().members.len() == 3).await;
 }

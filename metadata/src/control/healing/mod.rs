@@ -67,7 +67,7 @@ pub struct UsageRequest {
 
 /// A broker's response to a [`UsageRequest`].
 #[derive(Clone, Debug, Default)]
-pub struct Usage {
+pub struct DiskUsage {
     /// The disk space, in bytes, that new replicas can use on this broker, regardless of which log
     /// directory they are placed in. `None` if the broker is full.
     pub spare_bytes: Option<u64>,
@@ -86,7 +86,7 @@ pub struct Healer {
     /// server starts, stops or fails, and while the cluster is in maintenance.
     quiet_since: Duration,
     request: Option<UsageRequest>,
-    usage: BTreeMap<BrokerId, Usage>,
+    usage: BTreeMap<BrokerId, DiskUsage>,
     status: Status,
 }
 
@@ -96,11 +96,11 @@ impl Healer {
     }
 
     /// The disk usage request to which this broker has yet to respond.
-    pub fn request_for(&self, broker: BrokerId) -> Option<UsageRequest> {
+    pub fn usage_request_for(&self, broker: BrokerId) -> Option<UsageRequest> {
         self.request.filter(|_| !self.usage.contains_key(&broker))
     }
 
-    pub fn report(&mut self, broker: BrokerId, request: UsageRequest, usage: Usage) {
+    pub fn record_usage(&mut self, broker: BrokerId, request: UsageRequest, usage: DiskUsage) {
         if self.request == Some(request) && self.seen.0.is_active(broker) {
             self.usage.insert(broker, usage);
         }
@@ -109,7 +109,7 @@ impl Healer {
     /// Returns the commands that reassign a lost broker's replicas, if any are due. The caller must
     /// run them against this same `image`. `live` is the set of brokers that send heartbeats, and
     /// `now` is a monotonic time.
-    pub fn step(
+    pub fn due_reassignments(
         &mut self,
         options: Options,
         image: &ClusterImage,
@@ -121,7 +121,7 @@ impl Healer {
             *self = Self::default();
             return Vec::new();
         }
-        let lost = match self.due(options, image, live, now) {
+        let lost = match self.next_lost_broker(options, image, live, now) {
             Ok(lost) => lost,
             Err(status) => {
                 (self.status, self.request, self.usage) = (status, None, BTreeMap::new());
@@ -149,7 +149,7 @@ impl Healer {
     }
 
     /// Returns the lost broker whose replicas must move now, or the reason to move none.
-    fn due(
+    fn next_lost_broker(
         &mut self,
         options: Options,
         image: &ClusterImage,
@@ -184,7 +184,7 @@ impl Healer {
         if partitions > 0 {
             return Err(Status::Moving { lost, partitions });
         }
-        if let Some(obstacle) = disturbance(image, lost) {
+        if let Some(obstacle) = find_obstacle(image, lost) {
             self.quiet_since = now;
             return Err(Status::Waiting { lost, obstacle });
         }
@@ -198,7 +198,7 @@ impl Healer {
 
 /// Returns a reason not to move the replicas of `lost` yet, such as a mode switch or another
 /// inactive broker.
-fn disturbance(image: &ClusterImage, lost: BrokerId) -> Option<Obstacle> {
+fn find_obstacle(image: &ClusterImage, lost: BrokerId) -> Option<Obstacle> {
     if image.mode.as_ref().is_some_and(|it| it.next.is_some()) {
         return Some(Obstacle::Switch);
     }

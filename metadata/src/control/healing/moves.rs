@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use planner::Brokers;
 
-use super::{Obstacle, Usage};
+use super::{DiskUsage, Obstacle};
 use crate::{BrokerId, ClusterImage, Command, Partition};
 
 /// The maximum number of reassignments away from a lost broker that are started at once. More are
@@ -21,7 +21,7 @@ struct Candidate {
 pub(super) fn plan(
     image: &ClusterImage,
     lost: BrokerId,
-    usage: &BTreeMap<BrokerId, Usage>,
+    usage: &BTreeMap<BrokerId, DiskUsage>,
 ) -> Result<Vec<Command>, Obstacle> {
     let (brokers, mut candidates) = (crate::control::placement::brokers(image), Vec::new());
     for &id in image.brokers.keys().filter(|id| image.is_active(**id)) {
@@ -63,7 +63,7 @@ pub(super) fn plan(
 fn size_of(
     image: &ClusterImage,
     partition: &Partition,
-    usage: &BTreeMap<BrokerId, Usage>,
+    usage: &BTreeMap<BrokerId, DiskUsage>,
 ) -> Result<u64, Obstacle> {
     let leader = partition.leader.ok_or_else(|| Obstacle::NoLeader(partition.id.clone()))?;
     let key = image.topics.get(&partition.id.topic).map(|it| (it.id, partition.id.partition));

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::protocol::{
-    self, Answer, Code, Connect, Connected, Event, EventKind, Malformed, Operation, Request,
-    WatchKind,
+    self, ConnectRequest, ConnectResponse, ErrorCode, EventKind, MalformedPacket, Operation,
+    Request, Response, WatchEvent, WatchKind,
 };
-use crate::tree::{Stamp, Tree};
+use crate::tree::{Tree, TxnHeader};
 
 pub type ConnectionId = u64;
 
@@ -82,7 +82,7 @@ impl Ensemble {
     /// sessions, but no connections or watches.
     pub fn backup(&self) -> Self {
         let mut copy = self.clone();
-        self.connections.keys().for_each(|connection| copy.disconnected(*connection));
+        self.connections.keys().for_each(|connection| copy.handle_disconnect(*connection));
         copy
     }
 
@@ -93,14 +93,14 @@ impl Ensemble {
         for child in self.tree.children(path).unwrap_or_default() {
             outputs.extend(self.delete_all(&format!("{path}/{child}")));
         }
-        let stamp = Stamp { zxid: self.zxid + 1, time_ms: self.ticked_ms, session: 0 };
+        let stamp = TxnHeader { zxid: self.zxid + 1, time_ms: self.ticked_ms, session: 0 };
         let delete = Operation::Delete { path: path.to_owned(), version: -1 };
         self.write(stamp, &[delete], &mut outputs).ok();
         outputs
     }
 
     /// Handles a closed connection. Its session stays alive.
-    pub fn disconnected(&mut self, connection: ConnectionId) {
+    pub fn handle_disconnect(&mut self, connection: ConnectionId) {
         self.data_watches.retain(|(_, watcher)| *watcher != connection);
         self.child_watches.retain(|(_, watcher)| *watcher != connection);
         if let Some(session) = self.connections.remove(&connection)
@@ -112,39 +112,39 @@ impl Ensemble {
     }
 
     /// Handles a packet from a client. A connection's first packet requests a session.
-    pub fn received(
+    pub fn handle_packet(
         &mut self,
         now_ms: i64,
         connection: ConnectionId,
         packet: &[u8],
-    ) -> Result<Outputs, Malformed> {
+    ) -> Result<Outputs, MalformedPacket> {
         let mut outputs = Vec::new();
         let Some(session) = self.connections.get(&connection).copied() else {
-            self.connect(now_ms, connection, &Connect::decode(packet)?, &mut outputs);
+            self.connect(now_ms, connection, &ConnectRequest::decode(packet)?, &mut outputs);
             return Ok(outputs);
         };
         let (xid, request) = Request::decode(packet)?;
-        self.heard(session, now_ms);
-        let stamp = Stamp { zxid: self.zxid + 1, time_ms: now_ms, session };
-        let answer = match request {
+        self.renew_session(session, now_ms);
+        let stamp = TxnHeader { zxid: self.zxid + 1, time_ms: now_ms, session };
+        let response = match request {
             Request::CloseSession => {
                 self.end_session(session, now_ms, &mut outputs);
-                Ok(Answer::Done)
+                Ok(Response::Done)
             }
             Request::Write(operation) => {
                 let written = self.write(stamp, &[operation], &mut outputs);
-                written.map(|mut answers| answers.remove(0)).map_err(|(_, code)| code)
+                written.map(|mut responses| responses.remove(0)).map_err(|(_, code)| code)
             }
             Request::Multi(operations) => {
                 let written = self.write(stamp, &operations, &mut outputs);
-                Ok(Answer::Many(match written {
-                    Ok(answers) => answers.into_iter().map(Ok).collect(),
-                    Err((failed, code)) => refusals(operations.len(), failed, code),
+                Ok(Response::Many(match written {
+                    Ok(responses) => responses.into_iter().map(Ok).collect(),
+                    Err((failed, code)) => failed_multi_results(operations.len(), failed, code),
                 }))
             }
-            request => self.look(connection, request, &mut outputs),
+            request => self.handle_read(connection, request, &mut outputs),
         };
-        let reply = protocol::reply(xid, self.zxid, answer.as_ref().map_err(|code| *code));
+        let reply = protocol::encode_reply(xid, self.zxid, response.as_ref().map_err(|code| *code));
         outputs.push((connection, Output::Send(reply)));
         if !self.sessions.contains_key(&session) {
             outputs.push((connection, Output::Close));
@@ -156,7 +156,7 @@ impl Ensemble {
         &mut self,
         now_ms: i64,
         connection: ConnectionId,
-        request: &Connect,
+        request: &ConnectRequest,
         outputs: &mut Outputs,
     ) {
         if request.seen_zxid > self.zxid {
@@ -170,29 +170,29 @@ impl Ensemble {
             // Include the connection id, so that session ids stay unique after a restore, which
             // reuses zxids.
             self.zxid << 32 | connection as i64
-        } else if self.sessions.contains_key(&id) && request.password == password(id) {
+        } else if self.sessions.contains_key(&id) && request.password == session_password(id) {
             id
         } else {
-            let over = Connected { timeout_ms: 0, session: 0, password: vec![0; 16] };
+            let over = ConnectResponse { timeout_ms: 0, session: 0, password: vec![0; 16] };
             outputs.push((connection, Output::Send(over.encode())));
             outputs.push((connection, Output::Close));
             return;
         };
         let session = Session { timeout_ms, expires_ms: 0, connection: Some(connection) };
         let before = self.sessions.insert(id, session);
-        self.heard(id, now_ms);
+        self.renew_session(id, now_ms);
         self.connections.insert(connection, id);
         if let Some(older) = before.and_then(|it| it.connection) {
-            self.disconnected(older);
+            self.handle_disconnect(older);
             outputs.push((older, Output::Close));
         }
-        let connected = Connected { timeout_ms, session: id, password: password(id) };
+        let connected = ConnectResponse { timeout_ms, session: id, password: session_password(id) };
         outputs.push((connection, Output::Send(connected.encode())));
     }
 
     /// Renews a session, with the time rounded down to a half tick. Real servers report sessions to
     /// their leader only that often, so later activity may be lost in a crash.
-    fn heard(&mut self, session: i64, now_ms: i64) {
+    fn renew_session(&mut self, session: i64, now_ms: i64) {
         if let Some(session) = self.sessions.get_mut(&session) {
             let told_ms = now_ms - now_ms % (self.tick_ms / 2).max(1);
             session.expires_ms = told_ms + i64::from(session.timeout_ms);
@@ -201,48 +201,48 @@ impl Ensemble {
 
     fn end_session(&mut self, id: i64, now_ms: i64, outputs: &mut Outputs) {
         self.sessions.remove(&id);
-        let owned = self.tree.owned_by(id).into_iter();
+        let owned = self.tree.ephemerals_of(id).into_iter();
         let deletions: Vec<_> = owned.map(|path| Operation::Delete { path, version: -1 }).collect();
-        let stamp = Stamp { zxid: self.zxid + 1, time_ms: now_ms, session: id };
+        let stamp = TxnHeader { zxid: self.zxid + 1, time_ms: now_ms, session: id };
         self.write(stamp, &deletions, outputs).expect("ephemeral znodes have no children");
     }
 
     /// Applies a transaction and fires its watches. Even a rejected transaction consumes a zxid.
     fn write(
         &mut self,
-        stamp: Stamp,
+        stamp: TxnHeader,
         operations: &[Operation],
         outputs: &mut Outputs,
-    ) -> Result<Vec<Answer>, (usize, Code)> {
+    ) -> Result<Vec<Response>, (usize, ErrorCode)> {
         self.zxid = stamp.zxid;
-        let (answers, events) = self.tree.apply(stamp, operations)?;
-        events.into_iter().for_each(|event| self.tell(event, outputs));
-        Ok(answers)
+        let (responses, events) = self.tree.apply(stamp, operations)?;
+        events.into_iter().for_each(|event| self.notify_watchers(event, outputs));
+        Ok(responses)
     }
 
     /// Sends `event` to its watchers, and removes their watches.
-    fn tell(&mut self, event: Event, outputs: &mut Outputs) {
+    fn notify_watchers(&mut self, event: WatchEvent, outputs: &mut Outputs) {
         let mut watchers = BTreeSet::new();
         if event.kind != EventKind::ChildrenChanged {
-            watchers.extend(take(&mut self.data_watches, &event.path));
+            watchers.extend(take_watches(&mut self.data_watches, &event.path));
         }
         if matches!(event.kind, EventKind::ChildrenChanged | EventKind::Deleted) {
-            watchers.extend(take(&mut self.child_watches, &event.path));
+            watchers.extend(take_watches(&mut self.child_watches, &event.path));
         }
         let packet = event.encode();
         outputs.extend(watchers.into_iter().map(|it| (it, Output::Send(packet.clone()))));
     }
 
     /// Handles a read request, which may set watches.
-    fn look(
+    fn handle_read(
         &mut self,
         connection: ConnectionId,
         request: Request,
         outputs: &mut Outputs,
-    ) -> Result<Answer, Code> {
+    ) -> Result<Response, ErrorCode> {
         match request {
             Request::Exists { path, watch } => {
-                let found = self.tree.get(&path).map(|(_, stat)| Answer::Stat(stat));
+                let found = self.tree.get(&path).map(|(_, stat)| Response::Stat(stat));
                 if watch {
                     self.data_watches.insert((path, connection));
                 }
@@ -250,30 +250,30 @@ impl Ensemble {
             }
             Request::GetData { path, watch } => {
                 let (data, stat) = self.tree.get(&path)?;
-                let answer = Answer::Data(data.to_vec(), stat);
+                let response = Response::Data(data.to_vec(), stat);
                 if watch {
                     self.data_watches.insert((path, connection));
                 }
-                Ok(answer)
+                Ok(response)
             }
             Request::GetChildren { path, watch } => {
                 let names = self.tree.children(&path)?;
                 if watch {
                     self.child_watches.insert((path, connection));
                 }
-                Ok(Answer::Children(names))
+                Ok(Response::Children(names))
             }
-            Request::Sync { path } => Ok(Answer::Path(path)),
+            Request::Sync { path } => Ok(Response::Path(path)),
             Request::MultiRead(paths) => {
                 let read = |path: &String| {
-                    self.tree.get(path).map(|(data, stat)| Answer::Data(data.to_vec(), stat))
+                    self.tree.get(path).map(|(data, stat)| Response::Data(data.to_vec(), stat))
                 };
-                Ok(Answer::Many(paths.iter().map(read).collect()))
+                Ok(Response::Many(paths.iter().map(read).collect()))
             }
             Request::SetWatches { seen_zxid, data, exist, child } => {
                 let mut events = Vec::new();
                 let mut happened = |kind, path: &String| {
-                    events.push(Event { kind, path: path.clone() });
+                    events.push(WatchEvent { kind, path: path.clone() });
                 };
                 for path in data {
                     match self.tree.get(&path) {
@@ -300,33 +300,37 @@ impl Ensemble {
                     }
                 }
                 outputs.extend(events.iter().map(|it| (connection, Output::Send(it.encode()))));
-                Ok(Answer::Done)
+                Ok(Response::Done)
             }
             Request::RemoveWatches { path, kind } => {
                 let watch = (path, connection);
                 let child = kind != WatchKind::Data && self.child_watches.remove(&watch);
                 let data = kind != WatchKind::Child && self.data_watches.remove(&watch);
-                if child || data { Ok(Answer::Done) } else { Err(Code::NoWatcher) }
+                if child || data { Ok(Response::Done) } else { Err(ErrorCode::NoWatcher) }
             }
             Request::Ping | Request::CloseSession | Request::Write(_) | Request::Multi(_) => {
-                Ok(Answer::Done)
+                Ok(Response::Done)
             }
         }
     }
 }
 
 /// The per-operation results of a multi request whose operation at index `failed` was rejected.
-fn refusals(count: usize, failed: usize, code: Code) -> Vec<Result<Answer, Code>> {
+fn failed_multi_results(
+    count: usize,
+    failed: usize,
+    code: ErrorCode,
+) -> Vec<Result<Response, ErrorCode>> {
     let refusal = |index: usize| match index.cmp(&failed) {
-        std::cmp::Ordering::Less => Err(Code::Fine),
+        std::cmp::Ordering::Less => Err(ErrorCode::Fine),
         std::cmp::Ordering::Equal => Err(code),
-        std::cmp::Ordering::Greater => Err(Code::RuntimeInconsistency),
+        std::cmp::Ordering::Greater => Err(ErrorCode::RuntimeInconsistency),
     };
     (0..count).map(refusal).collect()
 }
 
 /// Removes the watches on `path`, and returns their connections.
-fn take(watches: &mut BTreeSet<(String, ConnectionId)>, path: &str) -> Vec<ConnectionId> {
+fn take_watches(watches: &mut BTreeSet<(String, ConnectionId)>, path: &str) -> Vec<ConnectionId> {
     let all = watches.range((path.to_owned(), 0)..=(path.to_owned(), ConnectionId::MAX));
     let watchers: Vec<ConnectionId> = all.map(|(_, watcher)| *watcher).collect();
     for watcher in &watchers {
@@ -336,7 +340,7 @@ fn take(watches: &mut BTreeSet<(String, ConnectionId)>, path: &str) -> Vec<Conne
 }
 
 /// Derives the password that a client must present to resume a session.
-fn password(session: i64) -> Vec<u8> {
+fn session_password(session: i64) -> Vec<u8> {
     let half = session.wrapping_mul(0x5851_f42d_4c95_7f2d).to_be_bytes();
     [half, half].concat()
 }

@@ -2,9 +2,9 @@
 
 /// The error for a packet that is truncated or has excess bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Malformed;
+pub struct MalformedPacket;
 
-pub type Result<T> = std::result::Result<T, Malformed>;
+pub type Result<T> = std::result::Result<T, MalformedPacket>;
 
 /// Decodes values from the unread part of a packet.
 #[derive(Clone, Copy, Debug)]
@@ -12,17 +12,17 @@ pub struct Reader<'a>(pub &'a [u8]);
 
 impl<'a> Reader<'a> {
     pub fn bytes(&mut self, length: usize) -> Result<&'a [u8]> {
-        let (taken, rest) = self.0.split_at_checked(length).ok_or(Malformed)?;
+        let (taken, rest) = self.0.split_at_checked(length).ok_or(MalformedPacket)?;
         self.0 = rest;
         Ok(taken)
     }
 
     pub fn i32(&mut self) -> Result<i32> {
-        Ok(i32::from_be_bytes(self.bytes(4)?.try_into().map_err(|_| Malformed)?))
+        Ok(i32::from_be_bytes(self.bytes(4)?.try_into().map_err(|_| MalformedPacket)?))
     }
 
     pub fn i64(&mut self) -> Result<i64> {
-        Ok(i64::from_be_bytes(self.bytes(8)?.try_into().map_err(|_| Malformed)?))
+        Ok(i64::from_be_bytes(self.bytes(8)?.try_into().map_err(|_| MalformedPacket)?))
     }
 
     pub fn bool(&mut self) -> Result<bool> {
@@ -36,7 +36,7 @@ impl<'a> Reader<'a> {
     }
 
     pub fn string(&mut self) -> Result<String> {
-        String::from_utf8(self.buffer()?).map_err(|_| Malformed)
+        String::from_utf8(self.buffer()?).map_err(|_| MalformedPacket)
     }
 
     pub fn list<T>(&mut self, mut item: impl FnMut(&mut Self) -> Result<T>) -> Result<Vec<T>> {

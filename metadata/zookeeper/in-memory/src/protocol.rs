@@ -2,7 +2,7 @@
 //!
 //! Each can be encoded and decoded, because both the server and the test client use them.
 
-pub use crate::jute::{Malformed, Reader, Result, Write};
+pub use crate::jute::{MalformedPacket, Reader, Result, Write};
 
 /// The maximum packet size (`jute.maxbuffer`). A server closes a connection that exceeds it.
 pub const PACKET_BYTES_MAX: usize = 0xf_ffff;
@@ -35,7 +35,7 @@ const ANYONE: (i32, &str, &str) = (31, "world", "anyone");
 /// A ZooKeeper error code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i32)]
-pub enum Code {
+pub enum ErrorCode {
     /// In a multi response: this operation was rolled back because a later one failed.
     Fine = 0,
     /// In a multi response: this operation was skipped because an earlier one failed.
@@ -50,7 +50,7 @@ pub enum Code {
 
 /// The first packet of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Connect {
+pub struct ConnectRequest {
     pub seen_zxid: i64,
     pub timeout_ms: i32,
     /// The session to resume, or 0 for a new one.
@@ -58,9 +58,9 @@ pub struct Connect {
     pub password: Vec<u8>,
 }
 
-/// The response to [`Connect`]. Session 0 means that the requested session has expired.
+/// The response to [`ConnectRequest`]. Session 0 means that the requested session has expired.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Connected {
+pub struct ConnectResponse {
     pub timeout_ms: i32,
     pub session: i64,
     pub password: Vec<u8>,
@@ -137,7 +137,7 @@ pub struct Stat {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum Response {
     Done,
     /// A version check in a multi request succeeded.
     Holds,
@@ -146,7 +146,7 @@ pub enum Answer {
     Children(Vec<String>),
     Path(String),
     Created(String, Stat),
-    Many(Vec<std::result::Result<Answer, Code>>),
+    Many(Vec<std::result::Result<Response, ErrorCode>>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -157,9 +157,8 @@ pub enum EventKind {
     ChildrenChanged = 4,
 }
 
-/// A watch notification.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Event {
+pub struct WatchEvent {
     pub kind: EventKind,
     pub path: String,
 }
@@ -167,8 +166,8 @@ pub struct Event {
 /// A packet from a server after the session handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Packet<'a> {
-    Event(Event),
-    /// A response: its body, which [`Answer::decode`] parses, or an error code.
+    Event(WatchEvent),
+    /// A response: its body, which [`Response::decode`] parses, or an error code.
     Reply {
         xid: i32,
         zxid: i64,
@@ -177,7 +176,7 @@ pub enum Packet<'a> {
     },
 }
 
-impl Connect {
+impl ConnectRequest {
     pub fn encode(&self) -> Vec<u8> {
         let mut to = Vec::new();
         to.i32(0);
@@ -201,7 +200,7 @@ impl Connect {
     }
 }
 
-impl Connected {
+impl ConnectResponse {
     pub fn encode(&self) -> Vec<u8> {
         let mut to = Vec::new();
         to.i32(0);
@@ -254,19 +253,19 @@ impl Request {
             Self::Multi(operations) => {
                 header(xid, MULTI);
                 for operation in operations {
-                    part(&mut to, operation.kind(), false, -1);
+                    write_multi_header(&mut to, operation.kind(), false, -1);
                     operation.encode(&mut to);
                 }
-                part(&mut to, ERROR, true, -1);
+                write_multi_header(&mut to, ERROR, true, -1);
             }
             Self::MultiRead(paths) => {
                 header(xid, MULTI_READ);
                 for path in paths {
-                    part(&mut to, GET_DATA, false, -1);
+                    write_multi_header(&mut to, GET_DATA, false, -1);
                     to.buffer(path.as_bytes());
                     to.bool(false);
                 }
-                part(&mut to, ERROR, true, -1);
+                write_multi_header(&mut to, ERROR, true, -1);
             }
             Self::SetWatches { seen_zxid, data, exist, child } => {
                 header(SET_WATCHES, WATCHES_SET);
@@ -296,8 +295,8 @@ impl Request {
             GET_CHILDREN => Self::GetChildren { path: from.string()?, watch: from.bool()? },
             SYNC => Self::Sync { path: from.string()? },
             CREATE2 | DELETE | SET_DATA => Self::Write(Operation::decode(kind, &mut from)?),
-            MULTI => Self::Multi(parts(&mut from, Operation::decode)?),
-            MULTI_READ => Self::MultiRead(parts(&mut from, |kind, from| {
+            MULTI => Self::Multi(read_multi_operations(&mut from, Operation::decode)?),
+            MULTI_READ => Self::MultiRead(read_multi_operations(&mut from, |kind, from| {
                 assert!(kind == GET_DATA, "ensemble: no part {kind} of a request that reads");
                 let path = from.string()?;
                 from.bool().map(|_| path)
@@ -326,14 +325,13 @@ impl Request {
     }
 }
 
-/// Writes the header that precedes each operation of a multi request or response.
-fn part(to: &mut Vec<u8>, kind: i32, is_end: bool, error: i32) {
+fn write_multi_header(to: &mut Vec<u8>, kind: i32, is_end: bool, error: i32) {
     to.i32(kind);
     to.bool(is_end);
     to.i32(error);
 }
 
-fn parts<T>(
+fn read_multi_operations<T>(
     from: &mut Reader<'_>,
     mut item: impl FnMut(i32, &mut Reader<'_>) -> Result<T>,
 ) -> Result<Vec<T>> {
@@ -427,7 +425,7 @@ impl Stat {
     }
 }
 
-impl Answer {
+impl Response {
     fn encode(&self, to: &mut Vec<u8>) {
         match self {
             Self::Done | Self::Holds => {}
@@ -442,25 +440,25 @@ impl Answer {
                 to.buffer(path.as_bytes());
                 stat.encode(to);
             }
-            Self::Many(answers) => {
-                for answer in answers {
-                    match answer {
+            Self::Many(responses) => {
+                for response in responses {
+                    match response {
                         // Omit the created znode's stat, as ZooKeeper 3.8 does (ZOOKEEPER-4026).
                         Ok(Self::Created(path, _)) => {
-                            part(to, CREATE, false, 0);
+                            write_multi_header(to, CREATE, false, 0);
                             to.buffer(path.as_bytes());
                         }
-                        Ok(answer) => {
-                            part(to, answer.kind(), false, 0);
-                            answer.encode(to);
+                        Ok(response) => {
+                            write_multi_header(to, response.kind(), false, 0);
+                            response.encode(to);
                         }
                         Err(code) => {
-                            part(to, ERROR, false, *code as i32);
+                            write_multi_header(to, ERROR, false, *code as i32);
                             to.i32(*code as i32);
                         }
                     }
                 }
-                part(to, ERROR, true, -1);
+                write_multi_header(to, ERROR, true, -1);
             }
         }
     }
@@ -478,7 +476,7 @@ impl Answer {
     /// Decodes the response to `request` into text, for comparison.
     pub fn decode(request: &Request, body: &[u8]) -> Result<String> {
         let mut from = Reader(body);
-        let answer = match request {
+        let response = match request {
             Request::Exists { .. } | Request::Write(Operation::Set { .. }) => {
                 format!("{:?}", Stat::decode(&mut from)?)
             }
@@ -494,38 +492,44 @@ impl Answer {
             Request::Write(Operation::Create { .. }) => {
                 format!("{} {:?}", from.string()?, Stat::decode(&mut from)?)
             }
-            Request::Multi(_) | Request::MultiRead(_) => parts(&mut from, |kind, from| {
-                Ok(match kind {
-                    ERROR => format!("error {}", from.i32()?),
-                    GET_DATA => format!("{:?} {:?}", from.buffer()?, Stat::decode(from)?),
-                    SET_DATA => format!("{:?}", Stat::decode(from)?),
-                    CREATE => format!("created {}", from.string()?),
-                    CREATE2 => format!("created {} {:?}", from.string()?, Stat::decode(from)?),
-                    CHECK => "holds".into(),
-                    DELETE => "deleted".into(),
-                    other => format!("part {other}"),
-                })
-            })?
-            .join(", "),
+            Request::Multi(_) | Request::MultiRead(_) => {
+                read_multi_operations(&mut from, |kind, from| {
+                    Ok(match kind {
+                        ERROR => format!("error {}", from.i32()?),
+                        GET_DATA => format!("{:?} {:?}", from.buffer()?, Stat::decode(from)?),
+                        SET_DATA => format!("{:?}", Stat::decode(from)?),
+                        CREATE => format!("created {}", from.string()?),
+                        CREATE2 => format!("created {} {:?}", from.string()?, Stat::decode(from)?),
+                        CHECK => "holds".into(),
+                        DELETE => "deleted".into(),
+                        other => format!("part {other}"),
+                    })
+                })?
+                .join(", ")
+            }
             _ => String::new(),
         };
-        if from.0.is_empty() { Ok(answer) } else { Err(Malformed) }
+        if from.0.is_empty() { Ok(response) } else { Err(MalformedPacket) }
     }
 }
 
 /// Encodes the response to request `xid` as a packet.
-pub fn reply(xid: i32, zxid: i64, answer: std::result::Result<&Answer, Code>) -> Vec<u8> {
+pub fn encode_reply(
+    xid: i32,
+    zxid: i64,
+    response: std::result::Result<&Response, ErrorCode>,
+) -> Vec<u8> {
     let mut to = Vec::new();
     to.i32(xid);
     to.i64(zxid);
-    to.i32(answer.as_ref().map_or_else(|code| *code as i32, |_| 0));
-    if let Ok(answer) = answer {
-        answer.encode(&mut to);
+    to.i32(response.as_ref().map_or_else(|code| *code as i32, |_| 0));
+    if let Ok(response) = response {
+        response.encode(&mut to);
     }
     to
 }
 
-impl Event {
+impl WatchEvent {
     pub fn encode(&self) -> Vec<u8> {
         const CONNECTED: i32 = 3;
         let mut to = Vec::new();
@@ -551,9 +555,9 @@ impl<'a> Packet<'a> {
             2 => EventKind::Deleted,
             3 => EventKind::DataChanged,
             4 => EventKind::ChildrenChanged,
-            _ => return Err(Malformed),
+            _ => return Err(MalformedPacket),
         };
         from.i32()?;
-        Ok(Self::Event(Event { kind, path: from.string()? }))
+        Ok(Self::Event(WatchEvent { kind, path: from.string()? }))
     }
 }

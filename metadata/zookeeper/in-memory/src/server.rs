@@ -57,7 +57,7 @@ impl Server {
 
     /// Deletes a znode and its descendants. See [`Ensemble::delete_all`].
     pub fn delete_all(&self, path: &str) {
-        self.shared().with(|ensemble| ensemble.delete_all(path));
+        self.shared().with_ensemble(|ensemble| ensemble.delete_all(path));
     }
 
     /// Serves connections until the future is dropped.
@@ -65,7 +65,7 @@ impl Server {
         let mut connections = JoinSet::new();
         loop {
             let now_ms = self.now_ms();
-            self.shared().with(|ensemble| ensemble.tick(now_ms));
+            self.shared().with_ensemble(|ensemble| ensemble.tick(now_ms));
             let next = sleep(self.half_tick);
             tokio::pin!(next);
             loop {
@@ -97,7 +97,7 @@ impl Server {
 
 impl Shared {
     /// Runs `work` on the ensemble, and sends the resulting outputs to their connections.
-    fn with(&mut self, work: impl FnOnce(&mut Ensemble) -> Vec<(ConnectionId, Output)>) {
+    fn with_ensemble(&mut self, work: impl FnOnce(&mut Ensemble) -> Vec<(ConnectionId, Output)>) {
         for (connection, output) in work(&mut self.ensemble) {
             if let Some(outbox) = self.outboxes.get(&connection) {
                 outbox.send(output).ok();
@@ -148,8 +148,8 @@ impl Connection {
             }
             let now_ms = self.server.now_ms();
             let mut malformed = false;
-            self.server.shared().with(|ensemble| {
-                ensemble.received(now_ms, self.id, &packet).unwrap_or_else(|_| {
+            self.server.shared().with_ensemble(|ensemble| {
+                ensemble.handle_packet(now_ms, self.id, &packet).unwrap_or_else(|_| {
                     malformed = true;
                     Vec::new()
                 })
@@ -165,7 +165,7 @@ impl Drop for Connection {
     fn drop(&mut self) {
         let mut shared = self.server.shared();
         shared.outboxes.remove(&self.id);
-        shared.ensemble.disconnected(self.id);
+        shared.ensemble.handle_disconnect(self.id);
     }
 }
 

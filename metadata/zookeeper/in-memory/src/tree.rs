@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::protocol::{Answer, Code, Event, EventKind, Operation, Stat};
+use crate::protocol::{ErrorCode, EventKind, Operation, Response, Stat, WatchEvent};
 
 /// Identifies a znode by its parent's path and its own name.
-type Key = (String, String);
+type ZnodeKey = (String, String);
 
 #[derive(Clone, Debug, Default)]
 struct Znode {
@@ -22,7 +22,7 @@ impl Znode {
 
 /// The transaction metadata, such as the zxid, that is recorded in each changed znode.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Stamp {
+pub(crate) struct TxnHeader {
     pub(crate) zxid: i64,
     pub(crate) time_ms: i64,
     /// The session that owns any ephemeral znodes that the transaction creates.
@@ -31,14 +31,14 @@ pub(crate) struct Stamp {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Tree {
-    znodes: BTreeMap<Key, Znode>,
+    znodes: BTreeMap<ZnodeKey, Znode>,
 }
 
 /// A transaction in progress, with the previous state of each znode for a rollback.
-struct Changes<'a> {
+struct Transaction<'a> {
     tree: &'a mut Tree,
-    before: Vec<(Key, Option<Znode>)>,
-    events: Vec<Event>,
+    before: Vec<(ZnodeKey, Option<Znode>)>,
+    events: Vec<WatchEvent>,
 }
 
 impl Default for Tree {
@@ -47,7 +47,7 @@ impl Default for Tree {
     }
 }
 
-fn split(path: &str) -> Key {
+fn split(path: &str) -> ZnodeKey {
     match path.rsplit_once('/') {
         Some(("", "")) | None => (String::new(), String::new()),
         Some(("", name)) => ("/".into(), name.into()),
@@ -56,12 +56,12 @@ fn split(path: &str) -> Key {
 }
 
 impl Tree {
-    pub(crate) fn get(&self, path: &str) -> Result<(&[u8], Stat), Code> {
-        let znode = self.znodes.get(&split(path)).ok_or(Code::NoNode)?;
+    pub(crate) fn get(&self, path: &str) -> Result<(&[u8], Stat), ErrorCode> {
+        let znode = self.znodes.get(&split(path)).ok_or(ErrorCode::NoNode)?;
         Ok((&znode.data, znode.stat()))
     }
 
-    pub(crate) fn children(&self, path: &str) -> Result<Vec<String>, Code> {
+    pub(crate) fn children(&self, path: &str) -> Result<Vec<String>, ErrorCode> {
         self.get(path)?;
         let all = self.znodes.range((path.to_owned(), String::new())..);
         let below = all.take_while(|((parent, _), _)| parent == path);
@@ -69,9 +69,9 @@ impl Tree {
     }
 
     /// The paths of a session's ephemeral znodes, in order.
-    pub(crate) fn owned_by(&self, session: i64) -> Vec<String> {
+    pub(crate) fn ephemerals_of(&self, session: i64) -> Vec<String> {
         let owned = self.znodes.iter().filter(|(_, znode)| znode.stat.owner == session);
-        let path = |(parent, name): &Key| format!("{}/{name}", parent.trim_end_matches('/'));
+        let path = |(parent, name): &ZnodeKey| format!("{}/{name}", parent.trim_end_matches('/'));
         owned.map(|(key, _)| path(key)).collect()
     }
 
@@ -79,25 +79,25 @@ impl Tree {
     /// error.
     pub(crate) fn apply(
         &mut self,
-        stamp: Stamp,
+        stamp: TxnHeader,
         operations: &[Operation],
-    ) -> Result<(Vec<Answer>, Vec<Event>), (usize, Code)> {
-        let mut changes = Changes { tree: self, before: Vec::new(), events: Vec::new() };
-        let mut answers = Vec::new();
+    ) -> Result<(Vec<Response>, Vec<WatchEvent>), (usize, ErrorCode)> {
+        let mut changes = Transaction { tree: self, before: Vec::new(), events: Vec::new() };
+        let mut responses = Vec::new();
         for (index, operation) in operations.iter().enumerate() {
             match changes.apply(stamp, operation) {
-                Ok(answer) => answers.push(answer),
+                Ok(response) => responses.push(response),
                 Err(code) => {
                     changes.undo();
                     return Err((index, code));
                 }
             }
         }
-        Ok((answers, changes.events))
+        Ok((responses, changes.events))
     }
 }
 
-impl Changes<'_> {
+impl Transaction<'_> {
     fn undo(self) {
         for (key, znode) in self.before.into_iter().rev() {
             match znode {
@@ -108,42 +108,42 @@ impl Changes<'_> {
     }
 
     /// Checks a znode's version, saves it for a rollback, and returns it for modification.
-    fn change(&mut self, path: &str, version: i32) -> Result<&mut Znode, Code> {
+    fn modify_znode(&mut self, path: &str, version: i32) -> Result<&mut Znode, ErrorCode> {
         let key = split(path);
-        let znode = self.tree.znodes.get_mut(&key).ok_or(Code::NoNode)?;
+        let znode = self.tree.znodes.get_mut(&key).ok_or(ErrorCode::NoNode)?;
         if version != -1 && version != znode.stat.version {
-            return Err(Code::BadVersion);
+            return Err(ErrorCode::BadVersion);
         }
         self.before.push((key, Some(znode.clone())));
         Ok(znode)
     }
 
     /// Updates the parent's stat and fires its child watches after `path` is created or deleted.
-    fn change_parent(&mut self, path: &str, zxid: i64, more: i32) -> Result<(), Code> {
+    fn update_parent(&mut self, path: &str, zxid: i64, more: i32) -> Result<(), ErrorCode> {
         let (parent, _) = split(path);
-        let znode = self.change(&parent, -1)?;
+        let znode = self.modify_znode(&parent, -1)?;
         znode.stat.children += more;
         znode.stat.cversion += 1;
         znode.stat.pzxid = zxid;
-        self.tell(EventKind::ChildrenChanged, &parent);
+        self.push_event(EventKind::ChildrenChanged, &parent);
         Ok(())
     }
 
-    fn tell(&mut self, kind: EventKind, path: &str) {
-        self.events.push(Event { kind, path: path.into() });
+    fn push_event(&mut self, kind: EventKind, path: &str) {
+        self.events.push(WatchEvent { kind, path: path.into() });
     }
 
-    fn apply(&mut self, stamp: Stamp, operation: &Operation) -> Result<Answer, Code> {
-        let Stamp { zxid, time_ms, session } = stamp;
+    fn apply(&mut self, stamp: TxnHeader, operation: &Operation) -> Result<Response, ErrorCode> {
+        let TxnHeader { zxid, time_ms, session } = stamp;
         match operation {
             Operation::Create { path, data, ephemeral } => {
                 let key = split(path);
-                let parent = self.tree.znodes.get(&split(&key.0)).ok_or(Code::NoNode)?;
+                let parent = self.tree.znodes.get(&split(&key.0)).ok_or(ErrorCode::NoNode)?;
                 if self.tree.znodes.contains_key(&key) {
-                    return Err(Code::NodeExists);
+                    return Err(ErrorCode::NodeExists);
                 }
                 if parent.stat.owner != 0 {
-                    return Err(Code::NoChildrenForEphemerals);
+                    return Err(ErrorCode::NoChildrenForEphemerals);
                 }
                 let stat = Stat {
                     czxid: zxid,
@@ -158,31 +158,31 @@ impl Changes<'_> {
                 let stat = znode.stat();
                 self.tree.znodes.insert(key.clone(), znode);
                 self.before.push((key, None));
-                self.tell(EventKind::Created, path);
-                self.change_parent(path, zxid, 1)?;
-                Ok(Answer::Created(path.clone(), stat))
+                self.push_event(EventKind::Created, path);
+                self.update_parent(path, zxid, 1)?;
+                Ok(Response::Created(path.clone(), stat))
             }
             Operation::Delete { path, version } => {
-                if self.change(path, *version)?.stat.children > 0 {
-                    return Err(Code::NotEmpty);
+                if self.modify_znode(path, *version)?.stat.children > 0 {
+                    return Err(ErrorCode::NotEmpty);
                 }
                 self.tree.znodes.remove(&split(path));
-                self.tell(EventKind::Deleted, path);
-                self.change_parent(path, zxid, -1)?;
-                Ok(Answer::Done)
+                self.push_event(EventKind::Deleted, path);
+                self.update_parent(path, zxid, -1)?;
+                Ok(Response::Done)
             }
             Operation::Set { path, data, version } => {
-                let znode = self.change(path, *version)?;
+                let znode = self.modify_znode(path, *version)?;
                 znode.data.clone_from(data);
                 (znode.stat.mzxid, znode.stat.mtime) = (zxid, time_ms);
                 znode.stat.version += 1;
                 let stat = znode.stat();
-                self.tell(EventKind::DataChanged, path);
-                Ok(Answer::Stat(stat))
+                self.push_event(EventKind::DataChanged, path);
+                Ok(Response::Stat(stat))
             }
             Operation::Check { path, version } => {
-                self.change(path, *version)?;
-                Ok(Answer::Holds)
+                self.modify_znode(path, *version)?;
+                Ok(Response::Holds)
             }
         }
     }

@@ -12,7 +12,7 @@ use std::net::TcpStream;
 
 use ensemble::Server as Ensemble;
 use ensemble::protocol::{
-    Answer, Connect, Connected, EventKind, Operation, Packet, Request, WatchKind,
+    ConnectRequest, ConnectResponse, EventKind, Operation, Packet, Request, Response, WatchKind,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -82,11 +82,11 @@ fn action() -> impl Strategy<Value = Action> {
 }
 
 #[test]
-fn the_ensemble_answers_as_zookeeper_does() {
+fn the_fake_ensemble_responds_like_real_zookeeper() {
     let real = server::Server::start();
     // Wait until ZooKeeper serves requests, because it opens its port before it is ready.
-    while !Client::reaches(real.port) {}
-    let twin = twin();
+    while !Client::is_server_ready(real.port) {}
+    let twin = start_fake_ensemble();
     // Use fixed scripts unless `PROPTEST_CASES` is set, so that only a code change can fail the
     // test.
     let config = Config { failure_persistence: None, max_shrink_iters: 2000, ..Config::default() };
@@ -102,7 +102,8 @@ fn the_ensemble_answers_as_zookeeper_does() {
     let compared = runner.run(&script, |script| {
         scripts.set(scripts.get() + 1);
         let root = format!("/script-{}", scripts.get());
-        let (real, twin) = (play(real.port, &root, &script), play(twin, &root, &script));
+        let (real, twin) =
+            (run_script(real.port, &root, &script), run_script(twin, &root, &script));
         let alike = real.iter().zip(&twin).take_while(|(real, twin)| real == twin).count();
         let lines = |all: &[String]| all[..all.len().min(alike + 2)].join("\n");
         prop_assert!(real == twin, "\nZooKeeper:\n{}\n\nhere:\n{}\n", lines(&real), lines(&twin));
@@ -114,7 +115,7 @@ fn the_ensemble_answers_as_zookeeper_does() {
 }
 
 /// Starts the ensemble in memory and returns its port.
-fn twin() -> u16 {
+fn start_fake_ensemble() -> u16 {
     let (tell, port) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -129,23 +130,23 @@ fn twin() -> u16 {
 
 /// Runs a test script under the znode `root` of the server at `port`. Returns a transcript of the
 /// responses and watch events that the sessions received.
-fn play(port: u16, root: &str, script: &[(usize, Action)]) -> Vec<String> {
-    let mut clients: Vec<Client> = (0..SESSIONS).map(|_| Client::begin(port)).collect();
+fn run_script(port: u16, root: &str, script: &[(usize, Action)]) -> Vec<String> {
+    let mut clients: Vec<Client> = (0..SESSIONS).map(|_| Client::with_new_session(port)).collect();
     let create = |path: &str| {
         let path = path.to_owned();
         Request::Write(Operation::Create { path, data: Vec::new(), ephemeral: false })
     };
-    clients[0].ask(&create(root));
+    clients[0].call(&create(root));
     let first_zxid = clients[0].zxid;
-    let mut seen = Seen { first_zxid, any_order: false, lines: Vec::new() };
+    let mut seen = Transcript { first_zxid, any_order: false, lines: Vec::new() };
     for (number, action) in script {
         seen.lines.push(format!("{number}: {action:?}"));
         // Ignore the event order on close: ephemeral znodes are deleted in an unspecified order.
         seen.any_order = matches!(action, Action::Close);
         match action {
             Action::Ask(request) => {
-                let heard = clients[*number].ask(&below(root, request));
-                seen.note(*number, heard);
+                let heard = clients[*number].call(&with_root_path(root, request));
+                seen.append(*number, heard);
             }
             Action::Reconnect { data, exist, child } => {
                 let client = &mut clients[*number];
@@ -153,56 +154,56 @@ fn play(port: u16, root: &str, script: &[(usize, Action)]) -> Vec<String> {
                 let seen_zxid = client.zxid;
                 let (data, exist, child) = (data.clone(), exist.clone(), child.clone());
                 let request = Request::SetWatches { seen_zxid, data, exist, child };
-                let heard = client.ask(&below(root, &request));
-                seen.note(*number, heard);
+                let heard = client.call(&with_root_path(root, &request));
+                seen.append(*number, heard);
             }
             Action::Close => {
-                clients[*number].ask(&Request::CloseSession);
-                clients[*number] = Client::begin(port);
+                clients[*number].call(&Request::CloseSession);
+                clients[*number] = Client::with_new_session(port);
             }
         }
         // Ping every client to collect this action's watch events, which precede the ping response.
         for (number, client) in clients.iter_mut().enumerate() {
-            let heard = client.ask(&Request::Ping);
-            seen.note(number, heard);
+            let heard = client.call(&Request::Ping);
+            seen.append(number, heard);
         }
     }
     for client in &mut clients {
-        client.ask(&Request::CloseSession);
+        client.call(&Request::CloseSession);
     }
     seen.lines
 }
 
 /// The watch events and the response that a session received after one request.
-struct Heard {
+struct Received {
     events: Vec<(EventKind, String)>,
-    answer: String,
+    response: String,
 }
 
-struct Seen {
+struct Transcript {
     first_zxid: i64,
     any_order: bool,
     lines: Vec<String>,
 }
 
-impl Seen {
-    fn note(&mut self, number: usize, Heard { mut events, answer }: Heard) {
+impl Transcript {
+    fn append(&mut self, number: usize, Received { mut events, response }: Received) {
         if self.any_order {
             events.sort_by(|one, other| one.1.cmp(&other.1));
         }
         for (kind, path) in events {
             self.lines.push(format!("   {number} hears: {kind:?} {path}"));
         }
-        if !answer.is_empty() {
-            self.lines.push(format!("   {}", relative(&answer, self.first_zxid)));
+        if !response.is_empty() {
+            self.lines.push(format!("   {}", normalize_response(&response, self.first_zxid)));
         }
     }
 }
 
 /// Normalizes a response: makes zxids relative to `first_zxid`, and omits times and owners.
-fn relative(answer: &str, first_zxid: i64) -> String {
+fn normalize_response(response: &str, first_zxid: i64) -> String {
     let mut text = String::new();
-    for field in answer.split_inclusive([',', '}', ' ']) {
+    for field in response.split_inclusive([',', '}', ' ']) {
         match field.trim_end_matches([',', '}', ' ']).parse::<i64>() {
             Ok(number) if text.ends_with("zxid: ") => {
                 text += &format!("{}{}", number - first_zxid, &field[field.len() - 1..]);
@@ -218,7 +219,7 @@ fn relative(answer: &str, first_zxid: i64) -> String {
 }
 
 /// Returns the request with `root` prepended to every path.
-fn below(root: &str, request: &Request) -> Request {
+fn with_root_path(root: &str, request: &Request) -> Request {
     let at = |path: &String| format!("{root}{path}");
     let all = |paths: &Vec<String>| paths.iter().map(at).collect();
     let operation = |operation: &Operation| {
@@ -250,7 +251,7 @@ fn below(root: &str, request: &Request) -> Request {
 
 struct Client {
     stream: TcpStream,
-    session: Connected,
+    session: ConnectResponse,
     xid: i32,
     /// The highest zxid that this client has seen.
     zxid: i64,
@@ -258,7 +259,7 @@ struct Client {
 
 impl Client {
     fn new(port: u16) -> Self {
-        let session = Connected { timeout_ms: 0, session: 0, password: vec![0; 16] };
+        let session = ConnectResponse { timeout_ms: 0, session: 0, password: vec![0; 16] };
         let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
         stream.set_nodelay(true).unwrap();
         Self { stream, session, xid: 0, zxid: 0 }
@@ -266,16 +267,16 @@ impl Client {
 
     /// Whether the server is ready. Checks with ZooKeeper's `srvr` command, because opening a
     /// session would consume zxids, which the test compares.
-    fn reaches(port: u16) -> bool {
+    fn is_server_ready(port: u16) -> bool {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
         // Set a timeout: ZooKeeper may never respond on a connection opened during its startup.
         stream.set_read_timeout(Some(std::time::Duration::from_secs(1))).unwrap();
-        let mut answer = String::new();
+        let mut response = String::new();
         stream.write_all(b"srvr").unwrap();
-        stream.read_to_string(&mut answer).is_ok() && answer.contains("Mode: ")
+        stream.read_to_string(&mut response).is_ok() && response.contains("Mode: ")
     }
 
-    fn begin(port: u16) -> Self {
+    fn with_new_session(port: u16) -> Self {
         let mut client = Self::new(port);
         client.begin_session();
         client
@@ -288,20 +289,21 @@ impl Client {
     }
 
     fn request_session(&mut self) {
-        let Connected { session, password, .. } = self.session.clone();
-        let request = Connect { seen_zxid: self.zxid, timeout_ms: TIMEOUT_MS, session, password };
+        let ConnectResponse { session, password, .. } = self.session.clone();
+        let request =
+            ConnectRequest { seen_zxid: self.zxid, timeout_ms: TIMEOUT_MS, session, password };
         self.send(&request.encode());
     }
 
     fn begin_session(&mut self) {
         let session = self.session.session;
         self.request_session();
-        self.session = Connected::decode(&self.receive()).unwrap();
+        self.session = ConnectResponse::decode(&self.receive()).unwrap();
         assert_eq!(self.session.timeout_ms, TIMEOUT_MS);
         assert!(session == 0 || session == self.session.session);
     }
 
-    fn ask(&mut self, request: &Request) -> Heard {
+    fn call(&mut self, request: &Request) -> Received {
         self.xid += 1;
         self.send(&request.encode(self.xid));
         let mut events = Vec::new();
@@ -311,11 +313,11 @@ impl Client {
                 Packet::Event(event) => events.push((event.kind, event.path)),
                 Packet::Reply { zxid, error: 0, body, .. } => {
                     self.zxid = zxid;
-                    let answer = Answer::decode(request, body).unwrap();
-                    return Heard { events, answer };
+                    let response = Response::decode(request, body).unwrap();
+                    return Received { events, response };
                 }
                 Packet::Reply { error, .. } => {
-                    return Heard { events, answer: format!("refused: {error}") };
+                    return Received { events, response: format!("refused: {error}") };
                 }
             }
         }

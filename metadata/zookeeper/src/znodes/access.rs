@@ -33,14 +33,14 @@ fn acl_directories() -> impl Iterator<Item = String> {
 }
 
 /// The fixed parent znodes of ACLs, credentials and quotas. Each user also has a parent znode for
-/// its quotas per client id; see [`subdirectory`].
+/// its quotas per client id; see [`clients_directory`].
 pub(crate) fn directories() -> Vec<String> {
     acl_directories().chain([USERS, CLIENTS, IPS].map(str::to_owned)).collect()
 }
 
 /// For the znode `/config/users/<user>`, returns the path of its `clients` child, which holds that
 /// user's per-client-id quotas. `None` for other znodes.
-pub(crate) fn subdirectory(znode: &Znode) -> Option<String> {
+pub(crate) fn clients_directory(znode: &Znode) -> Option<String> {
     matches!(znode, Znode::Entity(QuotaEntity::User(_)))
         .then(|| format!("{}/clients", znode.path()))
 }
@@ -153,7 +153,7 @@ pub(super) fn parse_acls(
     }))
 }
 
-fn has_clients(image: &ClusterImage, user: &EntityName) -> bool {
+fn has_client_quotas(image: &ClusterImage, user: &EntityName) -> bool {
     let first = image.quotas.get_next(&QuotaEntity::UserClient(user.clone(), None));
     matches!(first, Some((QuotaEntity::UserClient(name, _), _)) if name == user)
 }
@@ -171,8 +171,8 @@ fn entity_value(image: &ClusterImage, entity: &QuotaEntity) -> Option<Vec<u8>> {
             );
         }
     }
-    let is_parent = matches!(entity, QuotaEntity::User(user) if has_clients(image, user));
-    (is_parent || !values.is_empty()).then(|| json::config(&values))
+    let is_parent = matches!(entity, QuotaEntity::User(user) if has_client_quotas(image, user));
+    (is_parent || !values.is_empty()).then(|| json::encode_config(&values))
 }
 
 pub(super) fn parse_entity(
@@ -227,7 +227,8 @@ pub(crate) fn changes(before: &ClusterImage, after: &ClusterImage) -> Vec<Change
             Record::ClientQuota(ClientQuota { entity, .. }) => {
                 if let QuotaEntity::UserClient(user, _) = &entity {
                     let parent = QuotaEntity::User(user.clone());
-                    let exists = [before, after].map(|it| has_clients(it, user).then(Vec::new));
+                    let exists =
+                        [before, after].map(|it| has_client_quotas(it, user).then(Vec::new));
                     values.insert(format!("{}/clients", entity_path(&parent)), exists);
                     entities.insert(parent);
                 }
@@ -259,6 +260,6 @@ pub(crate) fn remove_credentials(image: &ClusterImage) -> Vec<(String, Vec<u8>)>
     let users: BTreeSet<_> =
         image.credentials.keys().map(|(user, _)| QuotaEntity::User(Some(user.clone()))).collect();
     let value =
-        |user| entity_value(&quotas, user).unwrap_or_else(|| json::config(&BTreeMap::new()));
+        |user| entity_value(&quotas, user).unwrap_or_else(|| json::encode_config(&BTreeMap::new()));
     users.iter().map(|user| (entity_path(user), value(user))).collect()
 }

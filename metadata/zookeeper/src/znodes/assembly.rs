@@ -14,7 +14,7 @@ use super::{Directory, Znode, access};
 /// Builds the metadata image from znodes. They may be added in any order, except that a topic must
 /// precede its partition states.
 #[derive(Debug, Default)]
-pub(crate) struct Assembly {
+pub(crate) struct ImageBuilder {
     image: ClusterImage,
     /// The replica assignments of partitions whose state znode has not been read yet.
     assignments: BTreeMap<TopicPartition, Assignment>,
@@ -25,7 +25,7 @@ pub(crate) struct Assembly {
 
 /// The metadata image built from the znodes, and the problems found while reading them.
 #[derive(Debug)]
-pub(crate) struct Assembled {
+pub(crate) struct BuiltImage {
     pub(crate) image: ClusterImage,
     /// Descriptions of unexpected or missing znodes, which indicate changes by another ZooKeeper
     /// client.
@@ -34,9 +34,9 @@ pub(crate) struct Assembled {
     pub(crate) leftovers: Vec<Arc<str>>,
 }
 
-impl Assembly {
+impl ImageBuilder {
     /// Parses the name of a child znode. An invalid name is reported in `findings`.
-    pub(crate) fn child(&mut self, (path, znode): Directory, name: &str) -> Option<Znode> {
+    pub(crate) fn parse_child(&mut self, (path, znode): Directory, name: &str) -> Option<Znode> {
         let znode = znode(name);
         if znode.is_none() {
             self.findings.push(format!("{path}/{name} has an invalid name and is ignored"));
@@ -74,7 +74,7 @@ impl Assembly {
             Znode::DeletionProof(sequence) => {
                 Record::DeletionProof(DeletionProof { sequence, ..json::parse(path, data)? })
             }
-            Znode::Copied => Record::Copied(json::parse_copied(path, data)?),
+            Znode::Copied => Record::Copied(json::parse_copied_position(path, data)?),
             Znode::Broker(id) => Record::Broker(json::parse_broker(path, data, id)?),
             Znode::Controller(id) => Record::Controller(json::parse_controller(path, data, id)?),
             Znode::Config(resource) => {
@@ -123,12 +123,12 @@ impl Assembly {
     }
 
     /// The partition state znodes that the caller still has to read, for the topics read so far.
-    pub(crate) fn states(&self) -> impl Iterator<Item = Znode> {
+    pub(crate) fn partition_state_znodes(&self) -> impl Iterator<Item = Znode> {
         self.assignments.keys().cloned().map(Znode::State)
     }
 
     /// Completes the image. All read errors are logged; the first one is returned.
-    pub(crate) fn finish(mut self) -> Result<Assembled, ReadError> {
+    pub(crate) fn finish(mut self) -> Result<BuiltImage, ReadError> {
         // Give an initial state to each partition that has no state znode. Kafka's tools may write
         // only a topic's assignment, and expect the controller to create the states.
         for (id, assignment) in std::mem::take(&mut self.assignments) {
@@ -144,7 +144,7 @@ impl Assembly {
         }
         match self.errors.into_iter().next() {
             Some(error) => Err(error),
-            None => Ok(Assembled {
+            None => Ok(BuiltImage {
                 image: self.image,
                 findings: self.findings,
                 leftovers: self.leftovers,

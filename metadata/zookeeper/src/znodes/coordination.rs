@@ -28,7 +28,7 @@ struct BrokerIdJson<'a> {
 
 /// The value of a broker's ephemeral znode, which Janus uses only for liveness. `now` is in
 /// milliseconds since 1970.
-pub(crate) fn broker_id(listeners: &[Listener], rack: Option<&str>, now: u128) -> Vec<u8> {
+pub(crate) fn encode_broker_id(listeners: &[Listener], rack: Option<&str>, now: u128) -> Vec<u8> {
     let plaintext = listeners.iter().find(|it| it.security_protocol == "PLAINTEXT");
     let endpoint = |it: &Listener| {
         let host = if it.host.contains(':') { format!("[{}]", it.host) } else { it.host.clone() };
@@ -63,7 +63,7 @@ struct CandidateJson {
     endpoint: String,
 }
 
-pub(crate) fn candidate(endpoint: &str) -> Vec<u8> {
+pub(crate) fn encode_candidate(endpoint: &str) -> Vec<u8> {
     render(&CandidateJson { version: FORMAT_VERSION, endpoint: endpoint.into() })
 }
 
@@ -89,7 +89,12 @@ pub(crate) struct OffsetJson {
     pub(crate) digest: Option<u64>,
 }
 
-pub(crate) fn offset(format: u32, offset: Offset, commit: Uuid, digest: Option<u64>) -> Vec<u8> {
+pub(crate) fn encode_offset(
+    format: u32,
+    offset: Offset,
+    commit: Uuid,
+    digest: Option<u64>,
+) -> Vec<u8> {
     render(&OffsetJson { version: format, offset, commit, digest })
 }
 
@@ -104,7 +109,7 @@ struct FormatJson {
     version: u32,
 }
 
-pub(crate) fn format(format: u32) -> Vec<u8> {
+pub(crate) fn encode_format(format: u32) -> Vec<u8> {
     render(&FormatJson { version: format })
 }
 
@@ -158,7 +163,7 @@ pub(crate) struct Lock {
     pub(crate) left: Option<u32>,
 }
 
-pub(crate) fn lock(lock: &Lock) -> Vec<u8> {
+pub(crate) fn encode_lock(lock: &Lock) -> Vec<u8> {
     let extra = lock.term.zip(lock.endpoint.clone());
     render(&LockJson {
         version: 2,

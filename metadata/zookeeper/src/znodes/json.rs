@@ -59,17 +59,17 @@ pub(crate) fn parse<T: DeserializeOwned>(path: &str, data: &[u8]) -> Result<T, R
 /// object.
 fn format_of(path: &str, data: &[u8]) -> Option<u32> {
     #[derive(Deserialize)]
-    struct Ours {
+    struct JanusVersionJson {
         version: u32,
     }
     #[derive(Deserialize)]
-    struct Kafkas {
-        janus: Ours,
+    struct KafkaZnodeJson {
+        janus: JanusVersionJson,
     }
     let ours = if path.starts_with(super::JANUS) {
-        serde_json::from_slice::<Ours>(data)
+        serde_json::from_slice::<JanusVersionJson>(data)
     } else {
-        serde_json::from_slice::<Kafkas>(data).map(|it| it.janus)
+        serde_json::from_slice::<KafkaZnodeJson>(data).map(|it| it.janus)
     };
     ours.ok().map(|it| it.version)
 }
@@ -79,7 +79,7 @@ pub(crate) fn render(value: &impl Serialize) -> Vec<u8> {
 }
 
 /// Encodes `value` as the JSON of a znode below `/janus`, and adds the format version for `level`.
-pub(crate) fn versioned(level: Level, value: &impl Serialize) -> Vec<u8> {
+pub(crate) fn encode_versioned(level: Level, value: &impl Serialize) -> Vec<u8> {
     #[derive(Serialize)]
     struct Versioned<T> {
         version: u32,
@@ -110,7 +110,7 @@ struct ClusterJson {
     id: String,
 }
 
-pub(crate) fn cluster_id(id: &str) -> Vec<u8> {
+pub(crate) fn encode_cluster_id(id: &str) -> Vec<u8> {
     render(&ClusterJson { version: "1".into(), id: id.into() })
 }
 
@@ -140,7 +140,7 @@ struct ProducerIdsExtra {
 /// The size of a producer id block, as in Kafka.
 const PRODUCER_ID_BLOCK: i64 = 1000;
 
-pub(crate) fn producer_ids(ids: &ProducerIds) -> Vec<u8> {
+pub(crate) fn encode_producer_ids(ids: &ProducerIds) -> Vec<u8> {
     render(&ProducerIdsJson {
         version: 1,
         broker: ids.broker,
@@ -174,7 +174,7 @@ struct FeatureJson {
     max_version_level: i16,
 }
 
-pub(crate) fn features(image: &ClusterImage) -> Vec<u8> {
+pub(crate) fn encode_features(image: &ClusterImage) -> Vec<u8> {
     let level = |level| FeatureJson { max_version_level: level };
     let features = image.features.iter().map(|(name, it)| (name.clone(), level(it.level)));
     render(&FeaturesJson { version: 2, status: 1, features: features.collect() })
@@ -197,7 +197,7 @@ struct ConfigJson {
     config: BTreeMap<String, String>,
 }
 
-pub(crate) fn config(values: &BTreeMap<String, String>) -> Vec<u8> {
+pub(crate) fn encode_config(values: &BTreeMap<String, String>) -> Vec<u8> {
     render(&ConfigJson { version: 1, config: values.clone() })
 }
 
@@ -250,7 +250,7 @@ pub(crate) struct TopicValue {
     pub(crate) assignments: BTreeMap<i32, Assignment>,
 }
 
-pub(crate) fn topic<'a>(
+pub(crate) fn encode_topic<'a>(
     topic: Option<&Topic>,
     partitions: impl Iterator<Item = &'a Partition>,
 ) -> Vec<u8> {
@@ -341,7 +341,7 @@ const RECOVERING: u8 = 1;
 ///
 /// Kafka's controller elects only from the ISR, and never leaves it empty. An empty ISR is
 /// therefore written as the ELR or, if that is empty too, as the last known leader.
-pub(crate) fn state(partition: &Partition, term: u64) -> Vec<u8> {
+pub(crate) fn encode_state(partition: &Partition, term: u64) -> Vec<u8> {
     let isr_is_empty = partition.isr.is_empty();
     let eligible = match partition.elr.is_empty() {
         true => partition.last_known_leader.into_iter().collect(),
@@ -437,7 +437,7 @@ impl From<StoreJson> for Store {
     }
 }
 
-pub(crate) fn mode(mode: &ModeRecord) -> Vec<u8> {
+pub(crate) fn encode_mode(mode: &ModeRecord) -> Vec<u8> {
     render(&ModeJson {
         version: FORMAT_VERSION,
         generation: mode.generation,
@@ -460,20 +460,20 @@ pub(crate) fn parse_mode(path: &str, data: &[u8]) -> Result<ModeRecord, ReadErro
 // The format of the znode `/janus/copied`.
 
 #[derive(Serialize, Deserialize)]
-struct CopiedJson {
+struct CopiedPositionJson {
     version: u32,
     generation: u32,
     term: u64,
     offset: u64,
 }
 
-pub(crate) fn copied(it: Position) -> Vec<u8> {
+pub(crate) fn encode_copied_position(it: Position) -> Vec<u8> {
     let ControllerEpoch { generation, term } = it.epoch;
-    render(&CopiedJson { version: FORMAT_VERSION, generation, term, offset: it.offset })
+    render(&CopiedPositionJson { version: FORMAT_VERSION, generation, term, offset: it.offset })
 }
 
-pub(crate) fn parse_copied(path: &str, data: &[u8]) -> Result<Position, ReadError> {
-    let CopiedJson { generation, term, offset, .. } = parse(path, data)?;
+pub(crate) fn parse_copied_position(path: &str, data: &[u8]) -> Result<Position, ReadError> {
+    let CopiedPositionJson { generation, term, offset, .. } = parse(path, data)?;
     Ok(Position { epoch: ControllerEpoch { generation, term }, offset })
 }
 
@@ -485,7 +485,7 @@ struct LastBrokerEpochJson {
     epoch: i64,
 }
 
-pub(crate) fn last_broker_epoch(epoch: i64) -> Vec<u8> {
+pub(crate) fn encode_last_broker_epoch(epoch: i64) -> Vec<u8> {
     render(&LastBrokerEpochJson { version: FORMAT_VERSION, epoch })
 }
 
@@ -515,7 +515,7 @@ struct ListenerJson {
     security_protocol: String,
 }
 
-pub(crate) fn broker(broker: &Broker) -> Vec<u8> {
+pub(crate) fn encode_broker(broker: &Broker) -> Vec<u8> {
     let listener = |it: &Listener| ListenerJson {
         name: it.name.clone(),
         host: it.host.clone(),
@@ -565,7 +565,7 @@ struct ControllerJson {
     directory_id: String,
 }
 
-pub(crate) fn controller(controller: &Controller) -> Vec<u8> {
+pub(crate) fn encode_controller(controller: &Controller) -> Vec<u8> {
     render(&ControllerJson {
         version: FORMAT_VERSION,
         incarnation: format_uuid(&controller.incarnation),

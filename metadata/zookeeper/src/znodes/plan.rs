@@ -60,7 +60,7 @@ impl Change {
 
 /// One ZooKeeper transaction, and the metadata image that the znodes hold after it.
 #[derive(Debug)]
-pub(crate) struct Step {
+pub(crate) struct Transaction {
     pub(crate) changes: Vec<Change>,
     pub(crate) image: ClusterImage,
 }
@@ -96,13 +96,13 @@ pub(crate) fn plan(
     records: &[Record],
     term: u64,
     limits: Limits<'_>,
-) -> Result<Vec<Step>, TooLarge> {
+) -> Result<Vec<Transaction>, TooLarge> {
     let mut image = before.clone();
     records.iter().for_each(|record| image.apply(record));
     let changes = changes(before, &image, term);
     let bytes = limits.bytes(&changes);
     if bytes <= limits.bytes_max {
-        return Ok(vec![Step { changes, image }]);
+        return Ok(vec![Transaction { changes, image }]);
     }
     match records {
         [Record::TopicRemoved(name)] => remove_in_steps(name, changes, image, limits),
@@ -131,16 +131,17 @@ fn remove_in_steps(
     changes: Vec<Change>,
     image: ClusterImage,
     limits: Limits<'_>,
-) -> Result<Vec<Step>, TooLarge> {
+) -> Result<Vec<Transaction>, TooLarge> {
     let path = Znode::Config(ConfigResource::Topic(name.clone())).path();
     let (visible, hidden): (Vec<_>, Vec<_>) =
         changes.into_iter().partition(|change| change.path() == path);
     let topic = Znode::Topic(name.clone()).path();
-    let mut first = vec![Change::Set { path: topic, data: json::topic(None, [].into_iter()) }];
+    let mut first =
+        vec![Change::Set { path: topic, data: json::encode_topic(None, [].into_iter()) }];
     first.extend(visible);
-    let mut steps = vec![Step { changes: first, image: image.clone() }];
+    let mut steps = vec![Transaction { changes: first, image: image.clone() }];
     for changes in chunks(hidden, limits) {
-        steps.push(Step { changes, image: image.clone() });
+        steps.push(Transaction { changes, image: image.clone() });
     }
     Ok(steps)
 }
@@ -180,17 +181,17 @@ pub(crate) fn find_oversized(image: &ClusterImage, limits: Limits<'_>) -> Option
 /// the changes.
 pub(crate) fn changes(before: &ClusterImage, after: &ClusterImage, term: u64) -> Vec<Change> {
     let mut changes = Vec::new();
-    singles(before, after, &mut changes);
+    diff_singletons(before, after, &mut changes);
     changes.extend(super::access::changes(before, after));
     diff_map(&before.brokers, &after.brokers, &mut changes, |id, value| {
-        (Znode::Broker(*id), value.map(|it| json::broker(it)))
+        (Znode::Broker(*id), value.map(|it| json::encode_broker(it)))
     });
     diff_map(&before.controllers, &after.controllers, &mut changes, |id, value| {
-        (Znode::Controller(*id), value.map(|it| json::controller(it)))
+        (Znode::Controller(*id), value.map(|it| json::encode_controller(it)))
     });
-    configs(before, after, &mut changes);
-    topics(before, after, term, &mut changes);
-    deletion_proofs(before, after, &mut changes);
+    diff_configs(before, after, &mut changes);
+    diff_topics(before, after, term, &mut changes);
+    diff_deletion_proofs(before, after, &mut changes);
     changes
 }
 
@@ -208,64 +209,72 @@ fn put(exists: bool, znode: &Znode, data: Vec<u8>) -> Change {
     if exists { Change::Set { path, data } } else { Change::Create { path, data } }
 }
 
-fn singles(before: &ClusterImage, after: &ClusterImage, changes: &mut Vec<Change>) {
+fn diff_singletons(before: &ClusterImage, after: &ClusterImage, changes: &mut Vec<Change>) {
     if let Some(levels) = &after.feature_levels
         && before.feature_levels != after.feature_levels
     {
-        let data = json::versioned(after.level(), levels);
+        let data = json::encode_versioned(after.level(), levels);
         changes.push(put(before.feature_levels.is_some(), &Znode::FeatureLevels, data));
-        let data = coordination::format(json::format_at(after.level()));
+        let data = coordination::encode_format(json::format_at(after.level()));
         changes.push(Change::Set { path: JANUS.into(), data });
     }
     if let Some(lineage) = &after.lineage
         && before.lineage != after.lineage
     {
-        let data = json::versioned(DATA_SAFETY, lineage);
+        let data = json::encode_versioned(DATA_SAFETY, lineage);
         changes.push(put(before.lineage.is_some(), &Znode::Lineage, data));
     }
     if let Some(id) = &after.cluster_id
         && before.cluster_id != after.cluster_id
     {
-        changes.push(put(before.cluster_id.is_some(), &Znode::ClusterId, json::cluster_id(id)));
+        changes.push(put(
+            before.cluster_id.is_some(),
+            &Znode::ClusterId,
+            json::encode_cluster_id(id),
+        ));
     }
     if let Some(ids) = &after.producer_ids
         && before.producer_ids != after.producer_ids
     {
         // Always update the producer id znode instead of creating it, because it is created at
         // startup, as in Kafka.
-        changes.push(put(true, &Znode::ProducerIds, json::producer_ids(ids)));
+        changes.push(put(true, &Znode::ProducerIds, json::encode_producer_ids(ids)));
     }
     if let Some(mode) = &after.mode
         && before.mode != after.mode
     {
-        changes.push(put(before.mode.is_some(), &Znode::Mode, json::mode(mode)));
+        changes.push(put(before.mode.is_some(), &Znode::Mode, json::encode_mode(mode)));
     }
     if let Some(epoch) = &after.last_broker_epoch
         && before.last_broker_epoch != after.last_broker_epoch
     {
         let exists = before.last_broker_epoch.is_some();
-        changes.push(put(exists, &Znode::LastBrokerEpoch, json::last_broker_epoch(**epoch)));
+        changes.push(put(exists, &Znode::LastBrokerEpoch, json::encode_last_broker_epoch(**epoch)));
     }
     if let Some(copied) = after.copied
         && before.copied != after.copied
     {
-        changes.push(put(before.copied.is_some(), &Znode::Copied, json::copied(copied)));
+        changes.push(put(
+            before.copied.is_some(),
+            &Znode::Copied,
+            json::encode_copied_position(copied),
+        ));
     }
     if before.features != after.features {
-        changes.push(put(true, &Znode::Features, json::features(after)));
+        changes.push(put(true, &Znode::Features, json::encode_features(after)));
     }
 }
 
 /// Adds the znode changes for deletion proofs, the records that permit brokers to remove log data.
 /// Their parent znode exists only while there is at least one, so it never exists at
 /// `janus.version` 1.
-fn deletion_proofs(before: &ClusterImage, after: &ClusterImage, changes: &mut Vec<Change>) {
+fn diff_deletion_proofs(before: &ClusterImage, after: &ClusterImage, changes: &mut Vec<Change>) {
     let (had, has) = (!before.deletion_proofs.is_empty(), !after.deletion_proofs.is_empty());
     if has && !had {
         changes.push(Change::Create { path: DELETION_PROOFS.into(), data: Vec::new() });
     }
     diff_map(&before.deletion_proofs, &after.deletion_proofs, changes, |sequence, value| {
-        let data = value.map(|it| json::versioned(Record::DeletionProof(**it).level(), it));
+        let data = value.map(|it| json::encode_versioned(Record::DeletionProof(**it).level(), it));
         (Znode::DeletionProof(*sequence), data)
     });
     if had && !has {
@@ -274,7 +283,7 @@ fn deletion_proofs(before: &ClusterImage, after: &ClusterImage, changes: &mut Ve
 }
 
 /// Adds the changes to config znodes. As in Kafka, every topic has one, even if it is empty.
-fn configs(before: &ClusterImage, after: &ClusterImage, changes: &mut Vec<Change>) {
+fn diff_configs(before: &ClusterImage, after: &ClusterImage, changes: &mut Vec<Change>) {
     let mut touched = BTreeSet::new();
     for item in before.configs.diff(&after.configs) {
         let (DiffItem::Add(resource, _)
@@ -292,7 +301,7 @@ fn configs(before: &ClusterImage, after: &ClusterImage, changes: &mut Vec<Change
         let values = after.configs.get(&resource).map(|it| (**it).clone()).unwrap_or_default();
         let znode = Znode::Config(resource);
         match is {
-            true => changes.push(put(was, &znode, json::config(&values))),
+            true => changes.push(put(was, &znode, json::encode_config(&values))),
             false => changes.push(Change::Delete { path: znode.path() }),
         }
     }
@@ -338,7 +347,7 @@ struct TopicDelta<'a> {
     removed: Vec<&'a Partition>,
 }
 
-fn topics(before: &ClusterImage, after: &ClusterImage, term: u64, changes: &mut Vec<Change>) {
+fn diff_topics(before: &ClusterImage, after: &ClusterImage, term: u64, changes: &mut Vec<Change>) {
     let mut touched: BTreeMap<&Arc<str>, TopicDelta<'_>> = BTreeMap::new();
     for item in before.topics.diff(&after.topics) {
         let (DiffItem::Add(name, _)
@@ -369,11 +378,11 @@ fn topics(before: &ClusterImage, after: &ClusterImage, term: u64, changes: &mut 
         }
     }
     for (name, delta) in touched {
-        topic(before, after, name, delta, term, changes);
+        diff_topic(before, after, name, delta, term, changes);
     }
 }
 
-fn topic(
+fn diff_topic(
     before: &ClusterImage,
     after: &ClusterImage,
     name: &Arc<str>,
@@ -398,7 +407,7 @@ fn topic(
     if delta.assignments_changed {
         let partitions = after.partitions_of(name).map(|it| &**it);
         let topic = after.topics.get(name).map(|it| &**it);
-        changes.push(put(was, &znode, json::topic(topic, partitions)));
+        changes.push(put(was, &znode, json::encode_topic(topic, partitions)));
     }
     if !was {
         changes.push(Change::Create { path: partitions_path(name), data: Vec::new() });
@@ -411,7 +420,7 @@ fn topic(
         changes.push(put(
             exists,
             &Znode::State(partition.id.clone()),
-            json::state(partition, term),
+            json::encode_state(partition, term),
         ));
     }
 }

@@ -12,7 +12,7 @@ use metadata::{
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use super::assembly::{Assembled, Assembly};
+use super::assembly::{BuiltImage, ImageBuilder};
 use super::coordination::{self, Lock};
 use super::json::ReadError;
 use super::plan::{CHANGES_BYTES_MAX, Change, Limits, find_oversized, plan};
@@ -70,29 +70,29 @@ impl Tree {
         }
     }
 
-    fn read(&self) -> Result<Assembled, ReadError> {
-        let mut assembly = Assembly::default();
+    fn read(&self) -> Result<BuiltImage, ReadError> {
+        let mut assembly = ImageBuilder::default();
         let mut znodes = SINGLE.to_vec();
         for directory in DIRECTORIES {
             for name in self.children(directory.0) {
-                znodes.extend(assembly.child(directory, &name));
+                znodes.extend(assembly.parse_child(directory, &name));
             }
         }
         znodes.sort_by_key(|znode| !matches!(znode, Znode::Topic(_)));
-        let add = |assembly: &mut Assembly, znode: Znode| {
+        let add = |assembly: &mut ImageBuilder, znode: Znode| {
             if let Some(data) = self.0.get(&znode.path()) {
                 assembly.add(znode, data);
             }
         };
         znodes.into_iter().for_each(|znode| add(&mut assembly, znode));
-        let states: Vec<Znode> = assembly.states().collect();
+        let states: Vec<Znode> = assembly.partition_state_znodes().collect();
         states.into_iter().for_each(|znode| add(&mut assembly, znode));
         let mut directories =
             if assembly.level() >= 3 { access::directories() } else { Vec::new() };
         while let Some(directory) = directories.pop() {
             for name in self.children(&directory) {
                 let znode = access::znode(&format!("{directory}/{name}")).unwrap();
-                directories.extend(access::subdirectory(&znode));
+                directories.extend(access::clients_directory(&znode));
                 add(&mut assembly, znode);
             }
         }
@@ -100,7 +100,7 @@ impl Tree {
     }
 
     fn image(&self) -> ClusterImage {
-        let Assembled { image, findings, .. } = self.read().unwrap();
+        let BuiltImage { image, findings, .. } = self.read().unwrap();
         assert_eq!(findings, Vec::<String>::new());
         image
     }
@@ -155,7 +155,7 @@ proptest! {
     }
 
     #[test]
-    fn a_batch_that_does_not_fit_is_an_ordered_prefix_of_valid_steps(
+    fn an_oversized_batch_is_split_into_valid_ordered_transactions(
         before in vec(record(), 0..60),
         batch in vec(record(), 0..60),
     ) {
@@ -178,7 +178,7 @@ proptest! {
     }
 
     #[test]
-    fn names_become_znodes_and_back(name in "\\PC{0,12}|[./%]{0,3}") {
+    fn names_round_trip_through_znode_paths(name in "\\PC{0,12}|[./%]{0,3}") {
         let encoded = encode_name(&name);
         prop_assert!(encoded.chars().all(|it| it.is_ascii_graphic() && it != '/'), "{}", encoded);
         prop_assert!(!["", ".", ".."].contains(&encoded.as_str()));
@@ -194,7 +194,7 @@ proptest! {
                 Znode::Controller(1),
                 Znode::Config(ConfigResource::BrokerDefault),
             ]) {
-                let mut assembly = Assembly::default();
+                let mut assembly = ImageBuilder::default();
                 assembly.add(znode, &data);
                 let _ = assembly.finish();
             }
@@ -216,7 +216,7 @@ fn names_that_kafka_uses_stay_as_they_are() {
 
 /// Pins the exact value of every kind of znode, which Kafka's tools and later releases read.
 #[test]
-fn golden() {
+fn every_kind_of_znode_has_its_pinned_value() {
     let topic_id = Uuid::from_u128(0x1234_5678_9abc_def0_1122_3344_5566_7788);
     let partition = Partition {
         id: TopicPartition::new("orders", 0),
@@ -306,11 +306,12 @@ fn golden() {
         successor: None,
         left: None,
     };
-    tree.0.insert(CONTROLLER.into(), coordination::lock(&lock));
-    tree.0.insert("/janus".into(), coordination::format(1));
-    tree.0.insert("/janus/offset".into(), coordination::offset(1, 17, Uuid::nil(), None));
-    tree.0.insert("/janus/candidates/101".into(), coordination::candidate("controller1:9093"));
-    let liveness = coordination::broker_id(&listeners, Some("dc1"), 1_795_505_725_024);
+    tree.0.insert(CONTROLLER.into(), coordination::encode_lock(&lock));
+    tree.0.insert("/janus".into(), coordination::encode_format(1));
+    tree.0.insert("/janus/offset".into(), coordination::encode_offset(1, 17, Uuid::nil(), None));
+    tree.0
+        .insert("/janus/candidates/101".into(), coordination::encode_candidate("controller1:9093"));
+    let liveness = coordination::encode_broker_id(&listeners, Some("dc1"), 1_795_505_725_024);
     tree.0.insert("/brokers/ids/1".into(), liveness);
     let text: String = tree
         .0
@@ -320,9 +321,12 @@ fn golden() {
         .collect();
     assert_eq!(text, include_str!("../../tests/fixtures/golden.txt"));
 
-    assert_eq!(coordination::parse_lock(CONTROLLER, &coordination::lock(&lock)), Ok(lock.clone()));
+    assert_eq!(
+        coordination::parse_lock(CONTROLLER, &coordination::encode_lock(&lock)),
+        Ok(lock.clone())
+    );
     let left = Lock { left: Some(3), ..lock };
-    let text = coordination::lock(&left);
+    let text = coordination::encode_lock(&left);
     assert!(String::from_utf8_lossy(&text).contains(r#""kraftControllerEpoch":3"#));
     assert_eq!(coordination::parse_lock(CONTROLLER, &text), Ok(left));
 }
@@ -334,7 +338,7 @@ fn the_znodes_of_level_2_are_pinned() {
         |sequence, cause| Record::DeletionProof(DeletionProof { sequence, topic_id: id, cause });
     let records = [
         Record::FeatureLevels(FeatureLevels::at(2)),
-        Record::Lineage(Lineage::extended(
+        Record::Lineage(Lineage::with_new_term(
             None,
             TermStart { epoch, nonce: id, offset: 3, fingerprint: 4 },
         )),
@@ -360,7 +364,7 @@ fn the_state_znode_of_level_4_is_pinned() {
         r#""janus":{"version":4,"partition_epoch":0,"states":{"offline":[4],"read_only":[2],"#,
         r#""last_known_elr":[1,4],"removed":[{"broker":5,"leader_epoch":6}],"unclean_epoch":7}}}"#,
     );
-    assert_eq!(String::from_utf8(super::json::state(&partition, TERM)).unwrap(), expected);
+    assert_eq!(String::from_utf8(super::json::encode_state(&partition, TERM)).unwrap(), expected);
 }
 
 /// Reads the znodes that Kafka 3.9.1 wrote while its broker 2 was down.
@@ -441,12 +445,12 @@ fn a_read_error_names_the_znode() {
 }
 
 #[test]
-fn a_topic_of_kafkas_tools_starts_without_states() {
+fn a_topic_created_by_kafka_tools_has_no_state_znodes_at_first() {
     let mut tree = Tree::new();
     let assignment =
         r#"{"version":3,"topic_id":"myMmSb4NRtGO0j9mAGu_dw","partitions":{"0":[1,2],"1":[2]}}"#;
     tree.0.insert("/brokers/topics/new".into(), assignment.into());
-    let Assembled { image, findings, .. } = tree.read().unwrap();
+    let BuiltImage { image, findings, .. } = tree.read().unwrap();
     assert_eq!(image.topics["new"].partitions, 2);
     let partition = image.partition(&"new".into(), 0).unwrap();
     assert_eq!((partition.leader, &partition.isr[..]), (None, &[1, 2][..]));
@@ -498,7 +502,7 @@ fn the_removal_of_a_large_topic_takes_effect_at_once() {
     assert!(steps.len() > 1);
     for (number, step) in steps.iter().enumerate() {
         tree.write(&step.changes);
-        let Assembled { image, leftovers, .. } = tree.read().unwrap();
+        let BuiltImage { image, leftovers, .. } = tree.read().unwrap();
         assert_eq!(image, ClusterImage::default());
         let last = number + 1 == steps.len();
         assert_eq!(leftovers, if last { vec![] } else { vec![name.clone()] });
@@ -604,7 +608,7 @@ fn a_reassignment_that_the_controller_accepts_fits_into_a_transaction() {
 }
 
 #[test]
-fn a_long_cleanup_leaves_room_for_lease_renewals() {
+fn a_long_cleanup_does_not_starve_lease_renewals() {
     let deletions = (0..2_500).map(|it| Change::Delete { path: format!("/{it}") }).collect();
     let chunks = super::plan::chunks(deletions, Limits { chroot: "", bytes_max: usize::MAX });
     assert_eq!(chunks.iter().map(Vec::len).collect::<Vec<_>>(), [1_000, 1_000, 500]);

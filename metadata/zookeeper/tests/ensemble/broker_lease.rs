@@ -7,10 +7,10 @@ use metadata_zookeeper::{BrokerLease, BrokerLeaseConfig, OpenError};
 use tokio::sync::watch;
 use zookeeper_client::Client;
 
-use crate::controllers::{Controller, config, connect, eventually};
+use crate::controllers::{Controller, config, eventually, unique_connect_string};
 use crate::server::{Proxy, Server};
 
-fn lease(connect: &str, broker_id: BrokerId) -> BrokerLeaseConfig {
+fn lease_config(connect: &str, broker_id: BrokerId) -> BrokerLeaseConfig {
     let listener = Listener {
         name: "PLAINTEXT".into(),
         host: "broker".into(),
@@ -28,28 +28,28 @@ fn lease(connect: &str, broker_id: BrokerId) -> BrokerLeaseConfig {
     }
 }
 
-fn hold(connect: &str, broker_id: BrokerId) -> BrokerLease {
-    BrokerLease::hold(lease(connect, broker_id)).unwrap()
+fn hold_lease(connect: &str, broker_id: BrokerId) -> BrokerLease {
+    BrokerLease::hold(lease_config(connect, broker_id)).unwrap()
 }
 
 /// Starts an active controller, and returns it with its set of live brokers.
 async fn controller(connect: &str) -> (Controller, watch::Receiver<BTreeSet<BrokerId>>) {
     let controller = Controller::start(config(connect, 101)).await;
-    controller.leads(ControllerEpoch::default()).await;
-    let live = controller.store.live();
+    controller.wait_until_leader(ControllerEpoch::default()).await;
+    let live = controller.store.live_brokers();
     (controller, live)
 }
 
-async fn are_live(live: &mut watch::Receiver<BTreeSet<BrokerId>>, ids: &[BrokerId]) {
+async fn wait_for_live_brokers(live: &mut watch::Receiver<BTreeSet<BrokerId>>, ids: &[BrokerId]) {
     eventually(live.wait_for(|live| live.iter().eq(ids))).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_lives_until_it_releases_its_znode() {
-    let connect = connect(Server::shared());
+    let connect = unique_connect_string(Server::shared());
     let (_controller, mut live) = controller(&connect).await;
-    let (seven, eight) = (hold(&connect, 7), hold(&connect, 8));
-    are_live(&mut live, &[7, 8]).await;
+    let (seven, eight) = (hold_lease(&connect, 7), hold_lease(&connect, 8));
+    wait_for_live_brokers(&mut live, &[7, 8]).await;
     let mut renewals = seven.renewals();
     let renewal = eventually(renewals.wait_for(Option::is_some)).await.unwrap().unwrap();
     assert!(renewal.lease.as_millis() < 10_000, "it ends before the session");
@@ -57,45 +57,45 @@ async fn a_broker_lives_until_it_releases_its_znode() {
         .await
         .unwrap();
     seven.release().await;
-    are_live(&mut live, &[8]).await;
+    wait_for_live_brokers(&mut live, &[8]).await;
     eight.release().await;
-    are_live(&mut live, &[]).await;
+    wait_for_live_brokers(&mut live, &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_partitioned_broker_loses_its_lease_before_its_session_expires() {
     let server = Server::shared();
     let proxy = Proxy::to(server.port).await;
-    let connect = connect(server);
+    let connect = unique_connect_string(server);
     let (_controller, mut live) = controller(&connect).await;
     let config = BrokerLeaseConfig {
         session_timeout_ms: 2000,
         server_address_map: [(server.address(), format!("127.0.0.1:{}", proxy.port))].into(),
-        ..lease(&connect, 7)
+        ..lease_config(&connect, 7)
     };
     let broker = BrokerLease::hold(config).unwrap();
     let mut renewals = broker.renewals();
     eventually(renewals.wait_for(Option::is_some)).await.unwrap();
-    are_live(&mut live, &[7]).await;
+    wait_for_live_brokers(&mut live, &[7]).await;
 
     proxy.pause();
     eventually(renewals.wait_for(Option::is_none)).await.unwrap();
-    are_live(&mut live, &[]).await;
+    wait_for_live_brokers(&mut live, &[]).await;
     proxy.resume();
     eventually(renewals.wait_for(Option::is_some)).await.unwrap();
-    are_live(&mut live, &[7]).await;
+    wait_for_live_brokers(&mut live, &[7]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_newer_lease_replaces_the_znode_and_the_older_one_waits() {
-    let connect = connect(Server::shared());
+    let connect = unique_connect_string(Server::shared());
     let (_controller, mut live) = controller(&connect).await;
-    let older = hold(&connect, 7);
+    let older = hold_lease(&connect, 7);
     let mut renewals = older.renewals();
     eventually(renewals.wait_for(Option::is_some)).await.unwrap();
-    are_live(&mut live, &[7]).await;
+    wait_for_live_brokers(&mut live, &[7]).await;
     live.mark_unchanged();
-    let newer = hold(&connect, 7);
+    let newer = hold_lease(&connect, 7);
     eventually(newer.renewals().wait_for(Option::is_some)).await.unwrap();
     eventually(renewals.wait_for(Option::is_none)).await.unwrap();
     assert!(!live.has_changed().unwrap(), "there was no moment without the znode");
@@ -103,15 +103,15 @@ async fn a_newer_lease_replaces_the_znode_and_the_older_one_waits() {
     // broker's znode.
     newer.release().await;
     eventually(renewals.wait_for(Option::is_some)).await.unwrap();
-    are_live(&mut live, &[7]).await;
+    wait_for_live_brokers(&mut live, &[7]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_externally_deleted_znode_is_recreated() {
-    let connect = connect(Server::shared());
+    let connect = unique_connect_string(Server::shared());
     let (_controller, mut live) = controller(&connect).await;
-    let _broker = hold(&connect, 7);
-    are_live(&mut live, &[7]).await;
+    let _broker = hold_lease(&connect, 7);
+    wait_for_live_brokers(&mut live, &[7]).await;
     let other_client = Client::connect(&connect).await.unwrap();
     let (_, created, _) = other_client.get_and_watch_data("/brokers/ids/7").await.unwrap();
     other_client.delete("/brokers/ids/7", None).await.unwrap();
@@ -126,11 +126,11 @@ async fn an_externally_deleted_znode_is_recreated() {
         }
     })
     .await;
-    are_live(&mut live, &[7]).await;
+    wait_for_live_brokers(&mut live, &[7]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invalid_connect_string_is_rejected() {
-    let rejected = BrokerLease::hold(lease("zk1:port", 7)).map(drop);
+    let rejected = BrokerLease::hold(lease_config("zk1:port", 7)).map(drop);
     assert!(matches!(rejected, Err(OpenError::Config(_))), "{rejected:?}");
 }

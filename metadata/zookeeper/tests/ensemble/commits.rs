@@ -9,7 +9,7 @@ use metadata::{
 };
 use zookeeper_client::{Acls, Client, CreateMode, CreateOptions};
 
-use crate::controllers::{Controller, config, connect, eventually, record};
+use crate::controllers::{Controller, config, eventually, record, unique_connect_string};
 use crate::server::{Proxy, Server};
 
 const ANY: ControllerEpoch = ControllerEpoch { generation: 0, term: 0 };
@@ -17,10 +17,10 @@ const PERSISTENT: CreateOptions<'static> = CreateMode::Persistent.with_acls(Acls
 
 /// Returns a leader that has loaded the tree, its epoch, and an external ZooKeeper client.
 async fn leader() -> (Controller, ControllerEpoch, Client) {
-    let leader = Controller::start(config(&connect(Server::shared()), 1)).await;
-    let epoch = leader.leads(ANY).await;
+    let leader = Controller::start(config(&unique_connect_string(Server::shared()), 1)).await;
+    let epoch = leader.wait_until_leader(ANY).await;
     leader.store.load().await.unwrap();
-    let other_client = leader.other_client().await;
+    let other_client = leader.external_client().await;
     (leader, epoch, other_client)
 }
 
@@ -38,11 +38,11 @@ fn topic(name: &str, partitions: i32) -> Vec<Record> {
 async fn a_commit_whose_response_is_lost_is_applied_once() {
     let server = Server::shared();
     let proxy = Proxy::to(server.port).await;
-    let direct = connect(server);
+    let direct = unique_connect_string(server);
     let mut config = config(&direct, 1);
     config.connect = direct.replace(&server.port.to_string(), &proxy.port.to_string());
     let leader = Controller::start(config).await;
-    let epoch = leader.leads(ANY).await;
+    let epoch = leader.wait_until_leader(ANY).await;
     let before = leader.store.commit(epoch, &[record("a", 1)]).await.unwrap();
     let other_client = Client::connect(&direct).await.unwrap();
     let (_, _, changed) = other_client.get_and_watch_data("/config/groups/a").await.unwrap();
@@ -97,9 +97,9 @@ async fn a_load_may_take_longer_than_the_session_timeout() {
     // Use a separate ZooKeeper server, because this test's many znodes would stay in the shared
     // server's memory.
     let server = Server::start();
-    let direct = connect(&server);
+    let direct = unique_connect_string(&server);
     let first = Controller::start(config(&direct, 1)).await;
-    let epoch = first.leads(ANY).await;
+    let epoch = first.wait_until_leader(ANY).await;
     first.store.commit(epoch, &topic("large", PARTITIONS)).await.unwrap();
     first.kill();
 
@@ -109,7 +109,7 @@ async fn a_load_may_take_longer_than_the_session_timeout() {
     slow.session_timeout_ms = SESSION.as_millis() as u32;
     slow.connect = direct.replace(&server.port.to_string(), &proxy.port.to_string());
     let second = Controller::start(slow).await;
-    second.leads(epoch).await;
+    second.wait_until_leader(epoch).await;
     let started = Instant::now();
     let image = second.load().await;
     assert_eq!(image.partitions.len(), PARTITIONS as usize);
@@ -117,7 +117,7 @@ async fn a_load_may_take_longer_than_the_session_timeout() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cancelled_commit_is_settled_before_the_next_load() {
+async fn a_cancelled_commit_is_resolved_before_the_next_load() {
     let (leader, epoch, _) = leader().await;
     for round in 0..20 {
         // Yield `round` times before aborting the commit, so that each iteration cancels it at a
@@ -200,7 +200,7 @@ async fn an_interrupted_topic_deletion_is_completed() {
 /// Janus takes over an unmodified tree that Kafka 3.9.1 wrote.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tree_of_kafka_is_taken_over() {
-    let mut config = config(&connect(Server::shared()), 1);
+    let mut config = config(&unique_connect_string(Server::shared()), 1);
     config.cluster_id = "gcYtisckSF6L8_dUK1ZU0w".into();
     config.ignored_metadata = vec!["quotas".into()];
     let (root, chroot) = config.connect.split_once('/').unwrap();
@@ -217,7 +217,7 @@ async fn a_tree_of_kafka_is_taken_over() {
         }
     }
     let leader = Controller::start(config).await;
-    let epoch = leader.leads(ANY).await;
+    let epoch = leader.wait_until_leader(ANY).await;
     assert_eq!(epoch.term, 2, "the epoch follows Kafka's");
     let (_, image) = leader.store.load().await.unwrap();
     assert_eq!((image.topics.len(), image.partitions.len()), (2, 5));

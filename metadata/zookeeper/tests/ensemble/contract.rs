@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use metadata::contract::{Contenders, contract};
+use metadata::contract::{StoreFixture, check_store_contract};
 use metadata::{ControllerEpoch, ControllerId, MetadataStore};
 
-use crate::controllers::{Controller, config, connect};
+use crate::controllers::{Controller, config, unique_connect_string};
 use crate::server::Server;
 
 /// The controllers of the contract test. To depose a leader, it cycles through four methods: a
@@ -20,14 +20,16 @@ struct Ensemble {
 impl Ensemble {
     /// The index of a controller that considers itself the leader.
     async fn leader(&self) -> usize {
-        let leads =
-            self.controllers.iter().map(|it| Box::pin(it.leads(ControllerEpoch::default())));
+        let leads = self
+            .controllers
+            .iter()
+            .map(|it| Box::pin(it.wait_until_leader(ControllerEpoch::default())));
         futures::future::select_all(leads).await.1
     }
 }
 
 #[async_trait]
-impl Contenders for Ensemble {
+impl StoreFixture for Ensemble {
     fn stores(&self) -> Vec<(ControllerId, Arc<dyn MetadataStore>)> {
         let store = |it: &Controller| -> Arc<dyn MetadataStore> { it.store.clone() };
         self.controllers.iter().map(|it| (it.config.controller_id, store(it))).collect()
@@ -43,7 +45,7 @@ impl Contenders for Ensemble {
             }
             1 => self.controllers[leader].store.resign().await,
             2 => {
-                let other_client = self.controllers[leader].other_client().await;
+                let other_client = self.controllers[leader].external_client().await;
                 other_client.delete("/controller", None).await.ok();
             }
             _ => {
@@ -69,13 +71,14 @@ impl Contenders for Ensemble {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_ensemble_keeps_the_contract() {
-    let connect = connect(Server::shared());
+async fn an_ensemble_satisfies_the_store_contract() {
+    let connect = unique_connect_string(Server::shared());
     let mut controllers = Vec::new();
     for id in [1, 2, 3] {
         controllers.push(Controller::start(config(&connect, id)).await);
     }
     let mut ensemble = Ensemble { controllers, deposed: 0 };
-    let checked = tokio::time::timeout(Duration::from_secs(300), contract(&mut ensemble));
+    let checked =
+        tokio::time::timeout(Duration::from_secs(300), check_store_contract(&mut ensemble));
     checked.await.expect("within the time limit");
 }

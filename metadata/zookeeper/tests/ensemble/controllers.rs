@@ -31,7 +31,7 @@ pub(crate) struct Controller {
 }
 
 /// Returns a connect string with a chroot that no other test uses.
-pub(crate) fn connect(server: &Server) -> String {
+pub(crate) fn unique_connect_string(server: &Server) -> String {
     static TESTS: AtomicUsize = AtomicUsize::new(0);
     format!("{}/test/{}", server.address(), TESTS.fetch_add(1, Ordering::Relaxed))
 }
@@ -108,13 +108,16 @@ impl Controller {
     }
 
     /// Waits until this controller leads in an epoch newer than `after`, and returns that epoch.
-    pub(crate) async fn leads(&self, after: ControllerEpoch) -> ControllerEpoch {
+    pub(crate) async fn wait_until_leader(&self, after: ControllerEpoch) -> ControllerEpoch {
         let me = self.config.controller_id;
-        self.sees(|now| now.leader == Some(me) && now.epoch > after).await.epoch
+        self.wait_for_leadership(|now| now.leader == Some(me) && now.epoch > after).await.epoch
     }
 
     /// Waits until the store's leadership satisfies the condition.
-    pub(crate) async fn sees(&self, mut condition: impl FnMut(&Leadership) -> bool) -> Leadership {
+    pub(crate) async fn wait_for_leadership(
+        &self,
+        mut condition: impl FnMut(&Leadership) -> bool,
+    ) -> Leadership {
         let mut leadership = self.store.leadership();
         *eventually(leadership.wait_for(|now| condition(now))).await.expect("the store is open")
     }
@@ -126,7 +129,7 @@ impl Controller {
                 if let Ok((_, image)) = self.store.load().await {
                     break image;
                 }
-                self.sees(|now| now.leader == Some(self.config.controller_id)).await;
+                self.wait_for_leadership(|now| now.leader == Some(self.config.controller_id)).await;
             }
         })
         .await
@@ -140,7 +143,7 @@ impl Controller {
     }
 
     /// Connects an external ZooKeeper client to the same chroot.
-    pub(crate) async fn other_client(&self) -> Client {
+    pub(crate) async fn external_client(&self) -> Client {
         Client::connector().connect(&self.config.connect).await.unwrap()
     }
 }
@@ -174,8 +177,8 @@ pub(crate) fn record(name: &str, value: impl ToString) -> Record {
     Record::Config(Config { resource: ConfigResource::Group(name.into()), values })
 }
 
-/// Awaits `event`, and panics instead of hanging. With a mutant (a deliberate bug) enabled, a
-/// failure is expected, so the timeout is short.
+/// Awaits `event`, and panics instead of hanging. With a mutant enabled, a failure is expected, so
+/// the timeout is short.
 pub(crate) async fn eventually<T>(event: impl Future<Output = T>) -> T {
     let has_mutant = std::env::var_os("JANUS_MISTAKE").is_some();
     let time_limit = if has_mutant { TIMEOUT_WITH_MUTANTS } else { WAIT_TIMEOUT };

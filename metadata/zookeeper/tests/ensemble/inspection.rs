@@ -9,7 +9,7 @@ use metadata_zookeeper::{OpenError, ZooKeeperConfig, check, contents};
 use security::{ScramCredential, ScramMechanism};
 use zookeeper_client::{Acls, Client, CreateMode, CreateOptions};
 
-use crate::controllers::{Controller, config, connect, eventually, record};
+use crate::controllers::{Controller, config, eventually, record, unique_connect_string};
 use crate::server::{Proxy, Server};
 
 const ANY: ControllerEpoch = ControllerEpoch { generation: 0, term: 0 };
@@ -17,8 +17,12 @@ const PERSISTENT: CreateOptions<'static> = CreateMode::Persistent.with_acls(Acls
 const EPHEMERAL: CreateOptions<'static> = CreateMode::Ephemeral.with_acls(Acls::anyone_all());
 
 /// Creates a new chroot that contains one znode at `path`.
-async fn tree(path: &str, data: &str, options: &CreateOptions<'_>) -> (ZooKeeperConfig, Client) {
-    let config = config(&connect(Server::shared()), 1);
+async fn chroot_with_znode(
+    path: &str,
+    data: &str,
+    options: &CreateOptions<'_>,
+) -> (ZooKeeperConfig, Client) {
+    let config = config(&unique_connect_string(Server::shared()), 1);
     let (address, chroot) = config.connect.split_once('/').unwrap();
     let root = Client::connect(address).await.unwrap();
     let path = format!("/{chroot}{path}");
@@ -30,7 +34,7 @@ async fn tree(path: &str, data: &str, options: &CreateOptions<'_>) -> (ZooKeeper
 
 /// Returns the error for an unusable ensemble, and asserts that controller startup and the check
 /// before a mode switch both report that error.
-async fn rejection(config: &ZooKeeperConfig, client: &Client) -> OpenError {
+async fn expect_rejection(config: &ZooKeeperConfig, client: &Client) -> OpenError {
     let error = check(config).await.unwrap_err();
     assert_eq!(Controller::try_start(config.clone()).await.err().as_ref(), Some(&error));
     assert_eq!(client.check_stat("/janus").await.unwrap(), None);
@@ -67,23 +71,23 @@ async fn unsupported_metadata_is_rejected_by_name_unless_it_is_ignored() {
         ("reassignments", "/admin/reassign_partitions", "{}"),
         ("kraft-migration", "/migration", "{}"),
     ] {
-        let (mut config, client) = tree(path, data, &PERSISTENT).await;
-        let error = rejection(&config, &client).await.to_string();
+        let (mut config, client) = chroot_with_znode(path, data, &PERSISTENT).await;
+        let error = expect_rejection(&config, &client).await.to_string();
         assert!(error.contains(path) && error.contains(&format!("metadata={kind} ")), "{error}");
         config.ignored_metadata = vec![kind.into()];
-        Controller::start(config).await.leads(ANY).await;
+        Controller::start(config).await.wait_until_leader(ANY).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_marker_without_work_is_accepted() {
+async fn an_idle_migration_or_reassignment_znode_is_accepted() {
     for (path, data) in [
         ("/migration", ""),
         ("/admin/reassign_partitions", ""),
         ("/admin/reassign_partitions", r#"{"version":1,"partitions":[]}"#),
     ] {
-        let (config, _) = tree(path, data, &PERSISTENT).await;
-        Controller::start(config).await.leads(ANY).await;
+        let (config, _) = chroot_with_znode(path, data, &PERSISTENT).await;
+        Controller::start(config).await.wait_until_leader(ANY).await;
     }
 }
 
@@ -92,10 +96,10 @@ const DENIAL: &str = r#"{"version":1,"acls":[{"principal":"User:a","permissionTy
 #[tokio::test(flavor = "multi_thread")]
 async fn inherited_acls_are_in_the_first_image_and_an_unreadable_one_stops_the_load() {
     for (data, expected) in [(DENIAL, Some((3, 1))), (&DENIAL.replace("Read", "Peek"), None)] {
-        let (config, _) = tree("/kafka-acl/Topic/orders", data, &PERSISTENT).await;
+        let (config, _) = chroot_with_znode("/kafka-acl/Topic/orders", data, &PERSISTENT).await;
         let controller =
             Controller::start(ZooKeeperConfig { adopted_metadata: vec!["acls"], ..config }).await;
-        controller.leads(ANY).await;
+        controller.wait_until_leader(ANY).await;
         for _ in 0..2 {
             let loaded = controller.store.load().await.ok();
             assert_eq!(loaded.map(|(_, it)| (it.level(), it.acls.iter().count())), expected);
@@ -107,11 +111,11 @@ async fn inherited_acls_are_in_the_first_image_and_an_unreadable_one_stops_the_l
 #[tokio::test(flavor = "multi_thread")]
 async fn ignored_acls_take_effect_with_level_3() {
     let path = "/kafka-acl/Topic/orders";
-    let (config, client) = tree(path, "corrupt", &PERSISTENT).await;
+    let (config, client) = chroot_with_znode(path, "corrupt", &PERSISTENT).await;
     let controller =
         Controller::start(ZooKeeperConfig { ignored_metadata: vec!["acls".into()], ..config })
             .await;
-    let epoch = controller.leads(ANY).await;
+    let epoch = controller.wait_until_leader(ANY).await;
     let finalize = [Record::FeatureLevels(FeatureLevels::at(3))];
     assert!(
         matches!(controller.store.commit(epoch, &finalize).await, Err(CommitError::Refused(it)) if it.contains(path))
@@ -131,8 +135,8 @@ async fn ignored_acls_take_effect_with_level_3() {
 #[tokio::test(flavor = "multi_thread")]
 async fn security_metadata_written_while_a_controller_connects_is_accepted() {
     let server = Server::shared();
-    let leader = Controller::start(config(&connect(server), 1)).await;
-    let epoch = leader.leads(ANY).await;
+    let leader = Controller::start(config(&unique_connect_string(server), 1)).await;
+    let epoch = leader.wait_until_leader(ANY).await;
     let proxy = Proxy::to(server.port).await;
     let proxied = leader.config.connect.replace(&server.port.to_string(), &proxy.port.to_string());
     let scan_started = proxy.pause_before_request("/kafka-acl");
@@ -145,7 +149,7 @@ async fn security_metadata_written_while_a_controller_connects_is_accepted() {
         UserCredential { user: "admin".into(), mechanism, credential: Some(credential.into()) };
     let records = [Record::FeatureLevels(FeatureLevels::at(3)), Record::UserCredential(admin)];
     leader.store.commit(epoch, &records).await.unwrap();
-    let client = leader.other_client().await;
+    let client = leader.external_client().await;
     client.mkdir("/kafka-acl/Topic", &PERSISTENT).await.unwrap();
     client.create("/kafka-acl/Topic/orders", DENIAL.as_bytes(), &PERSISTENT).await.unwrap();
     let quota = written_by_kafka("/config/users/alice");
@@ -153,17 +157,17 @@ async fn security_metadata_written_while_a_controller_connects_is_accepted() {
     proxy.resume();
 
     let standby = standby.await.unwrap().unwrap();
-    assert_eq!(standby.sees(|now| now.leader.is_some()).await.leader, Some(1));
+    assert_eq!(standby.wait_for_leadership(|now| now.leader.is_some()).await.leader, Some(1));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn empty_containers_are_accepted_and_a_check_leaves_no_trace() {
+async fn empty_parent_znodes_are_accepted_and_the_check_changes_nothing() {
     for (path, data) in [
         ("/kafka-acl/Topic", ""),
         ("/kafka-acl-extended/prefixed/Topic", ""),
         ("/config/users/alice", r#"{"version":1,"config":{}}"#),
     ] {
-        let (mut config, client) = tree(path, data, &PERSISTENT).await;
+        let (mut config, client) = chroot_with_znode(path, data, &PERSISTENT).await;
         let before = client.get_children("/").await.unwrap();
         check(&config).await.unwrap();
         config.connect += "/missing/chroot";
@@ -176,23 +180,23 @@ async fn empty_containers_are_accepted_and_a_check_leaves_no_trace() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_running_kafka_is_rejected_even_between_two_of_its_controllers() {
     for path in ["/controller", "/brokers/ids/1"] {
-        let (config, kafka) = tree(path, &written_by_kafka(path), &EPHEMERAL).await;
-        assert!(matches!(rejection(&config, &kafka).await, OpenError::KafkaRunning { .. }));
+        let (config, kafka) = chroot_with_znode(path, &written_by_kafka(path), &EPHEMERAL).await;
+        assert!(matches!(expect_rejection(&config, &kafka).await, OpenError::KafkaRunning { .. }));
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_controller_withdraws_when_kafka_takes_over() {
-    let controller = Controller::start(config(&connect(Server::shared()), 101)).await;
-    controller.leads(ANY).await;
-    let kafka = controller.other_client().await;
+    let controller = Controller::start(config(&unique_connect_string(Server::shared()), 101)).await;
+    controller.wait_until_leader(ANY).await;
+    let kafka = controller.external_client().await;
     let mut writer = kafka.new_multi_writer();
     writer.add_delete("/controller", None).unwrap();
     writer
         .add_create("/controller", written_by_kafka("/controller").as_bytes(), &EPHEMERAL)
         .unwrap();
     writer.commit().await.unwrap();
-    assert_eq!(controller.sees(|now| now.leader != Some(101)).await.leader, None);
+    assert_eq!(controller.wait_for_leadership(|now| now.leader != Some(101)).await.leader, None);
     assert_eq!(controller.store.describe().session_timeout, None);
 }
 
@@ -200,8 +204,8 @@ async fn a_controller_withdraws_when_kafka_takes_over() {
 async fn read_only_znodes_are_rejected() {
     let read_only = CreateMode::Persistent.with_acls(Acls::anyone_read());
     for path in ["", "/brokers/topics"] {
-        let (config, client) = tree(path, "", &read_only).await;
-        let error = rejection(&config, &client).await.to_string();
+        let (config, client) = chroot_with_znode(path, "", &read_only).await;
+        let error = expect_rejection(&config, &client).await.to_string();
         assert!(error.contains("deny writes") && error.contains(path), "{error}");
     }
 }
@@ -209,8 +213,8 @@ async fn read_only_znodes_are_rejected() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_small_request_limit_blocks_a_switch_and_splits_the_commits_of_a_running_cluster() {
     let server = Server::start_with("-Djute.maxbuffer=65536");
-    let controller = Controller::start(config(&connect(&server), 1)).await;
-    let epoch = controller.leads(ANY).await;
+    let controller = Controller::start(config(&unique_connect_string(&server), 1)).await;
+    let epoch = controller.wait_until_leader(ANY).await;
     let error = check(&controller.config).await.unwrap_err().to_string();
     assert!(error.contains("jute.maxbuffer"), "{error}");
     let records: Vec<_> = (0..100).map(|it| record(&it.to_string(), "x".repeat(1000))).collect();
@@ -219,21 +223,21 @@ async fn a_small_request_limit_blocks_a_switch_and_splits_the_commits_of_a_runni
 }
 
 /// Starts and registers the only controller of a new cluster.
-async fn cluster(connect: &str, id: i32) -> Controller {
+async fn start_cluster(connect: &str, id: i32) -> Controller {
     let directory_id = Uuid::new_v4();
     let controller =
         Controller::start(ZooKeeperConfig { directory_id, ..config(connect, id) }).await;
     let (endpoint, incarnation) = (controller.config.endpoint.clone(), Uuid::new_v4());
     let registration = metadata::Controller { id, incarnation, endpoint, directory_id };
-    let epoch = controller.leads(ANY).await;
+    let epoch = controller.wait_until_leader(ANY).await;
     controller.store.commit(epoch, &[Record::Controller(registration)]).await.unwrap();
     controller
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_starting_controller_does_not_depose_its_namesake_in_another_cluster() {
-    let theirs = cluster(&connect(Server::shared()), 1).await;
-    let client = theirs.other_client().await;
+async fn a_controller_does_not_depose_one_with_the_same_id_in_another_cluster() {
+    let theirs = start_cluster(&unique_connect_string(Server::shared()), 1).await;
+    let client = theirs.external_client().await;
     let before = client.get_data("/janus/candidates/1").await.unwrap();
     let _ours = Controller::start(config(&theirs.config.connect, 1)).await;
     assert_eq!(client.get_data("/janus/candidates/1").await.unwrap(), before);
@@ -242,27 +246,27 @@ async fn a_starting_controller_does_not_depose_its_namesake_in_another_cluster()
 #[tokio::test(flavor = "multi_thread")]
 async fn an_address_that_briefly_leads_to_another_ensemble_is_resolved_again() {
     let (right, wrong) = (Server::start(), Server::shared());
-    let theirs = cluster(&connect(wrong), 2).await;
-    let client = theirs.other_client().await;
+    let theirs = start_cluster(&unique_connect_string(wrong), 2).await;
+    let client = theirs.external_client().await;
     // Advance the wrong ensemble's zxid. Otherwise it would refuse our client for having seen a
     // newer zxid, which would only delay this test.
     for _ in 0..100 {
         client.set_data("/consumers", b"", None).await.unwrap();
     }
     let proxy = Proxy::to(right.port).await;
-    let ours = cluster(
+    let ours = start_cluster(
         &theirs.config.connect.replace(&wrong.port.to_string(), &proxy.port.to_string()),
         1,
     )
     .await;
-    let epoch = ours.leads(ANY).await;
+    let epoch = ours.wait_until_leader(ANY).await;
     let (_, _, joined) = client.get_and_watch_children("/janus/candidates").await.unwrap();
     proxy.redirect(wrong.port);
     // Wait for four connections to the wrong ensemble. The controller has two sessions, and first
     // tries to resume each one, then to replace each one.
     let attempts = async {
         for _ in 0..4 {
-            proxy.reconnected().await;
+            proxy.wait_for_reconnect().await;
         }
     };
     tokio::select! {
@@ -270,7 +274,7 @@ async fn an_address_that_briefly_leads_to_another_ensemble_is_resolved_again() {
         _ = joined.changed() => panic!("the controller joined the other cluster"),
     }
     proxy.redirect(right.port);
-    ours.leads(epoch).await;
+    ours.wait_until_leader(epoch).await;
     assert!(ours.load().await.controllers.contains_key(&1));
 }
 
@@ -278,13 +282,13 @@ async fn an_address_that_briefly_leads_to_another_ensemble_is_resolved_again() {
 async fn a_controller_that_starts_in_the_wrong_ensemble_leaves_it() {
     let (right, wrong) = (Server::start(), Server::shared());
     let proxy = Proxy::to(right.port).await;
-    let first = cluster(&format!("127.0.0.1:{}/misdirected", proxy.port), 1).await;
+    let first = start_cluster(&format!("127.0.0.1:{}/misdirected", proxy.port), 1).await;
     first.store.close().await;
     proxy.redirect(wrong.port);
     let restarted = Controller::start(first.kill()).await;
-    let epoch = restarted.leads(ANY).await;
+    let epoch = restarted.wait_until_leader(ANY).await;
     assert!(restarted.load().await.controllers.is_empty());
     proxy.redirect_new_connections(right.port);
-    restarted.leads(epoch).await;
+    restarted.wait_until_leader(epoch).await;
     assert!(restarted.load().await.controllers.contains_key(&1));
 }

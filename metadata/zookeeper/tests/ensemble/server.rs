@@ -224,7 +224,7 @@ impl Proxy {
     }
 
     /// Waits until a client opens a new connection.
-    pub(crate) async fn reconnected(&self) {
+    pub(crate) async fn wait_for_reconnect(&self) {
         let before = self.state.borrow().connections;
         let mut state = self.state.subscribe();
         state.wait_for(|state| state.connections > before).await.unwrap();

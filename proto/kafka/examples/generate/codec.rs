@@ -24,7 +24,7 @@ impl Context<'_> {
             }
         }
         if top {
-            self.top_level(out, &name, &decode, &encode);
+            self.top_level_impl(out, &name, &decode, &encode);
         } else {
             let parameter = |body: &str| if mentions(body, "version") { "version" } else { "_" };
             line!(
@@ -42,7 +42,7 @@ impl Context<'_> {
         }
     }
 
-    fn top_level(&self, out: &mut String, name: &str, decode: &str, encode: &str) {
+    fn top_level_impl(&self, out: &mut String, name: &str, decode: &str, encode: &str) {
         let message = self.message;
         let versions = message.versions;
         let flexible_from = match message.flexible_from() {
@@ -140,7 +140,7 @@ impl Context<'_> {
     fn encode_body(&self, each: &Struct) -> String {
         let mut out = String::new();
         for field in each.fields.iter().filter(|field| field.tag.is_none()) {
-            let refusal = self.refusal(each, field);
+            let refusal = self.unsupported_field_check(each, field);
             match self.field_condition(field) {
                 Condition::Always => line!(out, "{}", self.write(each, field)),
                 Condition::Never => line!(out, "{}", refusal.unwrap_or_default()),
@@ -166,7 +166,7 @@ impl Context<'_> {
             if let Condition::If { no, .. } = self.field_condition(field)
                 && !field.ignorable
             {
-                let refusal = refuse(each, field);
+                let refusal = unsupported_field_error(each, field);
                 let value = self.is_not_default(field);
                 line!(out, "if {no} && {value} {{ {refusal} }}");
             }
@@ -208,9 +208,10 @@ impl Context<'_> {
 
     /// Generates the check that rejects a non-default value in a version that lacks the field.
     /// `None` if the field is ignorable.
-    fn refusal(&self, each: &Struct, field: &Field) -> Option<String> {
+    fn unsupported_field_check(&self, each: &Struct, field: &Field) -> Option<String> {
         let value = self.is_not_default(field);
-        (!field.ignorable).then(|| format!("if {value} {{ {} }}", refuse(each, field)))
+        (!field.ignorable)
+            .then(|| format!("if {value} {{ {} }}", unsupported_field_error(each, field)))
     }
 
     /// Returns the Rust type name if `field` is a tagged, nullable struct. Such a field needs
@@ -267,11 +268,11 @@ impl Context<'_> {
                         Condition::Always => "|d, _| d.string(true)".to_owned(),
                         Condition::Never => "|d, _| d.string(false)".to_owned(),
                     },
-                    other => format!("|d, _| d.{}()", fixed_method(other)),
+                    other => format!("|d, _| d.{}()", fixed_size_method(other)),
                 };
                 format!("d.{prefix}array(flexible, version, {size}, {read})?")
             }
-            fixed => format!("d.{}()?", fixed_method(fixed)),
+            fixed => format!("d.{}()?", fixed_size_method(fixed)),
         };
         if wrap { format!("Some({value})") } else { value }
     }
@@ -329,7 +330,7 @@ impl Context<'_> {
                 let writer = self.element_writer(element);
                 format!("e.array({reference}, flexible, version, {writer})?;")
             }
-            fixed => format!("e.{}({value});", fixed_method(fixed)),
+            fixed => format!("e.{}({value});", fixed_size_method(fixed)),
         }
     }
 
@@ -343,12 +344,12 @@ impl Context<'_> {
                 Condition::Always => "|value, e, _| e.string(value, true)".to_owned(),
                 Condition::Never => "|value, e, _| e.string(value, false)".to_owned(),
             },
-            other => format!("|value, e, _| {{ e.{}(*value); Ok(()) }}", fixed_method(other)),
+            other => format!("|value, e, _| {{ e.{}(*value); Ok(()) }}", fixed_size_method(other)),
         }
     }
 }
 
-fn refuse(each: &Struct, field: &Field) -> String {
+fn unsupported_field_error(each: &Struct, field: &Field) -> String {
     let path = field_path(each, field);
     format!("return Err(EncodeError::UnsupportedField {{ field: \"{path}\", version }});")
 }
@@ -357,7 +358,7 @@ fn field_path(each: &Struct, field: &Field) -> String {
     format!("{}.{}", each.name, field.name)
 }
 
-fn fixed_method(kind: &Type) -> &'static str {
+fn fixed_size_method(kind: &Type) -> &'static str {
     match kind {
         Type::Bool => "bool",
         Type::Int8 => "i8",

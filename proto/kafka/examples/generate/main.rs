@@ -8,8 +8,8 @@ mod rust;
 mod schema;
 
 fn main() {
-    let root = rust::package_folder();
-    let files = schema::read_folder(&root.join("schemas"));
+    let root = rust::package_directory();
+    let files = schema::read_directory(&root.join("schemas"));
     for (name, text) in rust::generate(&files) {
         let path = root.join("src/messages").join(name);
         std::fs::write(&path, text)

@@ -160,7 +160,7 @@ pub(crate) struct File {
 }
 
 /// Parses all schema files in a directory, sorted by name.
-pub(crate) fn read_folder(folder: &Path) -> Vec<File> {
+pub(crate) fn read_directory(folder: &Path) -> Vec<File> {
     let entries = std::fs::read_dir(folder)
         .unwrap_or_else(|error| panic!("cannot read {}: {error}", folder.display()));
     let mut paths: Vec<_> = entries.map(|entry| entry.expect("readable folder").path()).collect();

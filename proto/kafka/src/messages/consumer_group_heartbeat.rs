@@ -198,7 +198,8 @@ impl Message for ConsumerGroupHeartbeatResponse {
         let member_id = d.nullable_string(flexible)?;
         let member_epoch = d.i32()?;
         let heartbeat_interval_ms = d.i32()?;
-        let assignment = if d.present()? { Some(Assignment::decode(d, version)?) } else { None };
+        let assignment =
+            if d.is_struct_present()? { Some(Assignment::decode(d, version)?) } else { None };
         d.skip_tags()?;
         Ok(Self {
             throttle_time_ms,
@@ -223,7 +224,7 @@ impl Message for ConsumerGroupHeartbeatResponse {
         e.nullable_string(self.member_id.as_ref(), flexible)?;
         e.i32(self.member_epoch);
         e.i32(self.heartbeat_interval_ms);
-        e.present(self.assignment.is_some());
+        e.presence_marker(self.assignment.is_some());
         if let Some(value) = &self.assignment {
             value.encode(e, version)?;
         }

@@ -39,7 +39,7 @@ impl Message for DescribeTopicPartitionsRequest {
         let flexible = true;
         let topics = d.array(flexible, version, 2, TopicRequest::decode)?;
         let response_partition_limit = d.i32()?;
-        let cursor = if d.present()? { Some(Cursor::decode(d, version)?) } else { None };
+        let cursor = if d.is_struct_present()? { Some(Cursor::decode(d, version)?) } else { None };
         d.skip_tags()?;
         Ok(Self { topics, response_partition_limit, cursor })
     }
@@ -52,7 +52,7 @@ impl Message for DescribeTopicPartitionsRequest {
         let flexible = true;
         e.array(&self.topics, flexible, version, TopicRequest::encode)?;
         e.i32(self.response_partition_limit);
-        e.present(self.cursor.is_some());
+        e.presence_marker(self.cursor.is_some());
         if let Some(value) = &self.cursor {
             value.encode(e, version)?;
         }
@@ -143,7 +143,7 @@ impl Message for DescribeTopicPartitionsResponse {
         let topics =
             d.array(flexible, version, 26, DescribeTopicPartitionsResponseTopic::decode)?;
         let next_cursor =
-            if d.present()? { Some(ResponseCursor::decode(d, version)?) } else { None };
+            if d.is_struct_present()? { Some(ResponseCursor::decode(d, version)?) } else { None };
         d.skip_tags()?;
         Ok(Self { throttle_time_ms, topics, next_cursor })
     }
@@ -156,7 +156,7 @@ impl Message for DescribeTopicPartitionsResponse {
         let flexible = true;
         e.i32(self.throttle_time_ms);
         e.array(&self.topics, flexible, version, DescribeTopicPartitionsResponseTopic::encode)?;
-        e.present(self.next_cursor.is_some());
+        e.presence_marker(self.next_cursor.is_some());
         if let Some(value) = &self.next_cursor {
             value.encode(e, version)?;
         }

@@ -8,7 +8,7 @@ use crate::schema;
 
 /// The result of decoding a message and encoding it again.
 #[derive(Debug)]
-pub(crate) enum Outcome {
+pub(crate) enum RecodeOutcome {
     Written(Bytes),
     Unreadable(DecodeError),
     Unwritable(EncodeError),
@@ -20,7 +20,7 @@ pub(crate) struct Codec {
     pub(crate) schema: schema::Message,
     /// Decodes a message in one version and encodes it in another. Given `None`, it encodes the
     /// default message.
-    pub(crate) recode: fn(Option<&Bytes>, i16, i16) -> Outcome,
+    pub(crate) recode: fn(Option<&Bytes>, i16, i16) -> RecodeOutcome,
     /// Decodes the bytes completely, re-encodes the value and decodes it again. Asserts that the
     /// two decoded values are equal.
     pub(crate) read_twice: fn(&Bytes, i16),
@@ -28,17 +28,16 @@ pub(crate) struct Codec {
     pub(crate) read: fn(Bytes, i16) -> Result<(), DecodeError>,
     /// The codec of the third-party crate `kafka-protocol` for this message, and the versions that
     /// it supports. `None` if that crate lacks the message.
-    pub(crate) theirs: Option<Theirs>,
+    pub(crate) reference: Option<ReferenceCodec>,
 }
 
-pub(crate) struct Theirs {
+pub(crate) struct ReferenceCodec {
     pub(crate) versions: kafka_protocol::protocol::VersionRange,
     pub(crate) recode: fn(&Bytes, i16) -> Result<Bytes, String>,
 }
 
-/// Every message of the crate.
-pub(crate) fn all() -> Vec<Codec> {
-    let files = schema::read_folder("schemas".as_ref());
+pub(crate) fn all_codecs() -> Vec<Codec> {
+    let files = schema::read_directory("schemas".as_ref());
     let mut schemas: Vec<_> = files.into_iter().flat_map(|file| file.messages).collect();
     let mut codecs = Vec::new();
     let mut take = |name: &str| {
@@ -48,10 +47,10 @@ pub(crate) fn all() -> Vec<Codec> {
 
     macro_rules! apis {
         ($($request:ident $response:ident;)*) => { $(
-            codecs.push(message::<$request, kafka_protocol::messages::$request>(
+            codecs.push(message_codec::<$request, kafka_protocol::messages::$request>(
                 take(stringify!($request)),
             ));
-            codecs.push(message::<$response, kafka_protocol::messages::$response>(
+            codecs.push(message_codec::<$response, kafka_protocol::messages::$response>(
                 take(stringify!($response)),
             ));
         )* };
@@ -59,7 +58,7 @@ pub(crate) fn all() -> Vec<Codec> {
     kafka::with_every_api!(apis);
 
     macro_rules! data {
-        ($($name:ident)*) => { $(codecs.push(data::<$name>(take(stringify!($name))));)* };
+        ($($name:ident)*) => { $(codecs.push(data_codec::<$name>(take(stringify!($name))));)* };
     }
     data! {
         ConsumerProtocolSubscription ConsumerProtocolAssignment
@@ -79,7 +78,7 @@ pub(crate) fn all() -> Vec<Codec> {
     codecs
 }
 
-fn message<M, T>(schema: schema::Message) -> Codec
+fn message_codec<M, T>(schema: schema::Message) -> Codec
 where
     M: Message + Default + PartialEq + std::fmt::Debug,
     T: kafka_protocol::protocol::Message
@@ -91,21 +90,24 @@ where
     Codec {
         schema,
         recode: |bytes, from, to| recode(bytes, from, to, M::decode, M::encode),
-        read_twice: |bytes, version| read_twice(bytes, version, M::decode, M::encode),
+        read_twice: |bytes, version| assert_round_trip(bytes, version, M::decode, M::encode),
         read: |bytes, version| M::decode(&mut Decoder::new(bytes), version).map(drop),
-        theirs: Some(Theirs { versions: T::VERSIONS, recode: recode_theirs::<T> }),
+        reference: Some(ReferenceCodec {
+            versions: T::VERSIONS,
+            recode: recode_with_reference::<T>,
+        }),
     }
 }
 
-fn data<D: Data + Default + PartialEq + std::fmt::Debug>(schema: schema::Message) -> Codec {
+fn data_codec<D: Data + Default + PartialEq + std::fmt::Debug>(schema: schema::Message) -> Codec {
     assert_eq!(D::VERSIONS, schema.versions.min..=schema.versions.max, "{}", D::NAME);
     assert_eq!(D::FLEXIBLE_FROM, schema.flexible_from(), "{}", D::NAME);
     Codec {
         schema,
         recode: |bytes, from, to| recode(bytes, from, to, D::decode, D::encode),
-        read_twice: |bytes, version| read_twice(bytes, version, D::decode, D::encode),
+        read_twice: |bytes, version| assert_round_trip(bytes, version, D::decode, D::encode),
         read: |bytes, version| D::decode(&mut Decoder::new(bytes), version).map(drop),
-        theirs: None,
+        reference: None,
     }
 }
 
@@ -118,20 +120,20 @@ fn recode<T: Default>(
     to: i16,
     decode: Decode<T>,
     encode: Encode<T>,
-) -> Outcome {
+) -> RecodeOutcome {
     let value = match bytes.map(|bytes| decode(&mut Decoder::new(bytes.clone()), from)) {
         None => T::default(),
         Some(Ok(value)) => value,
-        Some(Err(error)) => return Outcome::Unreadable(error),
+        Some(Err(error)) => return RecodeOutcome::Unreadable(error),
     };
     let mut e = Encoder::new();
     match encode(&value, &mut e, to) {
-        Ok(()) => Outcome::Written(e.finish().to_bytes()),
-        Err(error) => Outcome::Unwritable(error),
+        Ok(()) => RecodeOutcome::Written(e.finish().to_bytes()),
+        Err(error) => RecodeOutcome::Unwritable(error),
     }
 }
 
-fn read_twice<T: PartialEq + std::fmt::Debug>(
+fn assert_round_trip<T: PartialEq + std::fmt::Debug>(
     bytes: &Bytes,
     version: i16,
     decode: Decode<T>,
@@ -148,7 +150,7 @@ fn read_twice<T: PartialEq + std::fmt::Debug>(
     assert_eq!(decode(&mut Decoder::new(written.to_bytes()), version).unwrap(), value);
 }
 
-fn recode_theirs<T>(bytes: &Bytes, version: i16) -> Result<Bytes, String>
+fn recode_with_reference<T>(bytes: &Bytes, version: i16) -> Result<Bytes, String>
 where
     T: kafka_protocol::protocol::Decodable + kafka_protocol::protocol::Encodable,
 {

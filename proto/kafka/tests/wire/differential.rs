@@ -3,7 +3,7 @@
 use kafka::SERVED;
 use proptest::prelude::*;
 
-use crate::codecs::{self, Codec, Theirs};
+use crate::codecs::{self, Codec, ReferenceCodec};
 use crate::sample::{randomness, sample};
 
 /// API versions that the broker supports but the crate `kafka-protocol` does not. They are compared
@@ -23,13 +23,13 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
-    fn kafka_protocol_agrees(randomness in randomness()) {
-        for codec in codecs::all() {
-            let Some(theirs) = &codec.theirs else { continue };
-            for version in shared_versions(&codec, theirs) {
+    fn encoding_matches_the_kafka_protocol_crate(randomness in randomness()) {
+        for codec in codecs::all_codecs() {
+            let Some(reference) = &codec.reference else { continue };
+            for version in shared_versions(&codec, reference) {
                 let schema = &codec.schema;
                 let bytes = sample(schema, version, &randomness).bytes;
-                let written = (theirs.recode)(&bytes, version);
+                let written = (reference.recode)(&bytes, version);
                 prop_assert_eq!(written, Ok(bytes), "{} {}", schema.name, version);
             }
         }
@@ -38,16 +38,16 @@ proptest! {
 
 #[test]
 fn every_served_version_is_compared() {
-    let codecs = codecs::all();
+    let codecs = codecs::all_codecs();
     let mut lacking = Vec::new();
     for served in SERVED {
         let of_api = codecs.iter().filter(|codec| codec.schema.key == served.key.code());
-        let of_api: Vec<_> = of_api.filter(|codec| codec.theirs.is_some()).collect();
+        let of_api: Vec<_> = of_api.filter(|codec| codec.reference.is_some()).collect();
         assert_eq!(of_api.len(), 2, "{} has a request and a response", served.key);
         for version in served.min..=served.max {
             for codec in &of_api {
-                let theirs = codec.theirs.as_ref().unwrap();
-                if !shared_versions(codec, theirs).contains(&version) {
+                let reference = codec.reference.as_ref().unwrap();
+                if !shared_versions(codec, reference).contains(&version) {
                     lacking.push((codec.schema.name.as_str(), version));
                 }
             }
@@ -56,7 +56,7 @@ fn every_served_version_is_compared() {
     assert_eq!(lacking, LACKING);
 }
 
-fn shared_versions(codec: &Codec, theirs: &Theirs) -> std::ops::RangeInclusive<i16> {
+fn shared_versions(codec: &Codec, reference: &ReferenceCodec) -> std::ops::RangeInclusive<i16> {
     let ours = codec.schema.versions;
-    ours.min.max(theirs.versions.min)..=ours.max.min(theirs.versions.max)
+    ours.min.max(reference.versions.min)..=ours.max.min(reference.versions.max)
 }

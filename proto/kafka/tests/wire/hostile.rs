@@ -8,7 +8,7 @@ use crate::codecs::{self, Codec};
 use crate::sample::{Length, fixed_randomness, randomness, sample};
 
 /// Decodes `bytes` and asserts that memory use stays bounded. Returns whether decoding succeeded.
-fn read(codec: &Codec, version: i16, bytes: Bytes) -> bool {
+fn decodes_in_bounded_memory(codec: &Codec, version: i16, bytes: Bytes) -> bool {
     let limit = HEAP_PER_FRAME_BYTE * bytes.len() + HEAP_ALLOWANCE;
     let mut readable = false;
     let used = allocation_counter::measure(|| readable = (codec.read)(bytes, version).is_ok());
@@ -22,7 +22,7 @@ fn read(codec: &Codec, version: i16, bytes: Bytes) -> bool {
 }
 
 fn each_version(mut test: impl FnMut(&Codec, i16)) {
-    for codec in codecs::all() {
+    for codec in codecs::all_codecs() {
         for version in codec.schema.versions.min..=codec.schema.versions.max {
             test(&codec, version);
         }
@@ -30,7 +30,7 @@ fn each_version(mut test: impl FnMut(&Codec, i16)) {
 }
 
 #[test]
-fn no_part_of_a_message_is_a_message() {
+fn a_truncated_message_fails_to_decode() {
     for randomness in fixed_randomness(3) {
         each_version(|codec, version| {
             let bytes = sample(&codec.schema, version, &randomness).bytes;
@@ -40,15 +40,19 @@ fn no_part_of_a_message_is_a_message() {
             for end in
                 (0..bytes.len()).step_by(step).chain(bytes.len().saturating_sub(50)..bytes.len())
             {
-                assert!(!read(codec, version, bytes.slice(..end)), "{end} {}", codec.schema.name);
+                assert!(
+                    !decodes_in_bounded_memory(codec, version, bytes.slice(..end)),
+                    "{end} {}",
+                    codec.schema.name
+                );
             }
-            assert!(read(codec, version, bytes));
+            assert!(decodes_in_bounded_memory(codec, version, bytes));
         });
     }
 }
 
 #[test]
-fn lengths_that_lie_are_found_out() {
+fn a_length_beyond_the_input_fails_to_decode() {
     for randomness in fixed_randomness(4) {
         each_version(|codec, version| {
             let sample = sample(&codec.schema, version, &randomness);
@@ -62,13 +66,21 @@ fn lengths_that_lie_are_found_out() {
                     // The bogus length (`lie`) does not fit this two-byte field and may wrap to a
                     // valid length, so do not require decoding to fail.
                     if length.size == 2 && !length.is_varint && i16::try_from(lie).is_err() {
-                        read(codec, version, bytes);
+                        decodes_in_bounded_memory(codec, version, bytes);
                     } else {
-                        assert!(!read(codec, version, bytes), "{} {version}", codec.schema.name);
+                        assert!(
+                            !decodes_in_bounded_memory(codec, version, bytes),
+                            "{} {version}",
+                            codec.schema.name
+                        );
                     }
                 }
                 for lie in [i32::MIN, -2, -1, 0, left as i32] {
-                    read(codec, version, with_length(&sample.bytes, length, lie));
+                    decodes_in_bounded_memory(
+                        codec,
+                        version,
+                        with_length(&sample.bytes, length, lie),
+                    );
                 }
             }
         });
@@ -86,7 +98,7 @@ fn many_tiny_values_take_bounded_memory() {
             let lengths = sample(&codec.schema, version, &[1; 8]).lengths;
             for length in lengths.iter().take(8) {
                 let body = with_length(&Bytes::from(bytes.clone()), length, size as i32 / 2);
-                read(codec, version, body);
+                decodes_in_bounded_memory(codec, version, body);
             }
         }
     });
@@ -96,15 +108,15 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
-    fn random_bytes_are_harmless(bytes in proptest::collection::vec(any::<u8>(), 0..400)) {
+    fn random_bytes_decode_without_panic_in_bounded_memory(bytes in proptest::collection::vec(any::<u8>(), 0..400)) {
         let bytes = Bytes::from(bytes);
         each_version(|codec, version| {
-            read(codec, version, bytes.clone());
+            decodes_in_bounded_memory(codec, version, bytes.clone());
         });
     }
 
     #[test]
-    fn changed_bytes_are_harmless(
+    fn mutated_messages_decode_without_panic_in_bounded_memory(
         randomness in randomness(),
         changes in proptest::collection::vec((any::<usize>(), any::<u8>()), 1..4),
     ) {
@@ -116,7 +128,7 @@ proptest! {
                     bytes[at % length] = *byte;
                 }
             }
-            read(codec, version, bytes.into());
+            decodes_in_bounded_memory(codec, version, bytes.into());
         });
     }
 }

@@ -25,7 +25,7 @@ mod wire_types;
 /// Checks that the committed generated code matches the schemas.
 #[test]
 fn the_generated_code_is_up_to_date() {
-    for (name, expected) in rust::generate(&schema::read_folder("schemas".as_ref())) {
+    for (name, expected) in rust::generate(&schema::read_directory("schemas".as_ref())) {
         let found =
             std::fs::read_to_string(std::path::Path::new("src/messages").join(&name)).unwrap();
         assert!(

@@ -15,11 +15,11 @@ use kafka::{
     unsupported_api_versions,
 };
 
-use crate::codecs::{self, Codec, Outcome};
+use crate::codecs::{self, Codec, RecodeOutcome};
 use crate::sample::{fixed_randomness, sample};
 
 /// Sends the queries to the Java oracle process, and returns one response line for each.
-fn ask(questions: &[String]) -> Vec<String> {
+fn query_java_oracle(questions: &[String]) -> Vec<String> {
     let libs = std::env::var_os("KAFKA_CLIENTS_LIBS").map(PathBuf::from).unwrap_or_else(|| {
         let home = std::env::var_os("HOME").expect("HOME is set");
         PathBuf::from(home).join(".cache/janus/kafka-4.3.0/libs")
@@ -58,7 +58,7 @@ fn hex(bytes: &[u8]) -> String {
 
 /// Asserts that this codec and Kafka's Java classes get the same result when they decode and
 /// re-encode each case. A case is (codec, source version, target version, input bytes).
-fn compare(cases: &[(&Codec, i16, i16, Option<Bytes>)]) {
+fn compare_with_java(cases: &[(&Codec, i16, i16, Option<Bytes>)]) {
     let questions: Vec<_> = cases
         .iter()
         .map(|(codec, from, to, bytes)| {
@@ -66,22 +66,22 @@ fn compare(cases: &[(&Codec, i16, i16, Option<Bytes>)]) {
             format!("recode {} {from} {to} {bytes}", codec.schema.name)
         })
         .collect();
-    let answers = ask(&questions);
+    let answers = query_java_oracle(&questions);
     for ((case, question), answer) in cases.iter().zip(&questions).zip(&answers) {
         let (codec, from, to, bytes) = case;
         match (codec.recode)(bytes.as_ref(), *from, *to) {
-            Outcome::Written(written) => assert_eq!(&hex(&written), answer, "{question}"),
-            Outcome::Unwritable(error) => {
+            RecodeOutcome::Written(written) => assert_eq!(&hex(&written), answer, "{question}"),
+            RecodeOutcome::Unwritable(error) => {
                 assert!(answer.starts_with("error"), "{question}: {error}, but Kafka: {answer}");
             }
-            Outcome::Unreadable(error) => panic!("{question}: {error}"),
+            RecodeOutcome::Unreadable(error) => panic!("{question}: {error}"),
         }
     }
 }
 
 #[test]
 fn java_reads_and_writes_the_same_bytes() {
-    let codecs = codecs::all();
+    let codecs = codecs::all_codecs();
     let mut cases = Vec::new();
     for randomness in fixed_randomness(8) {
         for codec in &codecs {
@@ -91,14 +91,14 @@ fn java_reads_and_writes_the_same_bytes() {
             }
         }
     }
-    compare(&cases);
+    compare_with_java(&cases);
 }
 
 /// Converts each message between all its versions, to check that this codec and Kafka's Java
 /// classes agree on default values and on which fields are ignorable.
 #[test]
-fn java_carries_values_between_versions_alike() {
-    let codecs = codecs::all();
+fn java_converts_messages_between_versions_identically() {
+    let codecs = codecs::all_codecs();
     let mut cases = Vec::new();
     for randomness in fixed_randomness(2) {
         for codec in &codecs {
@@ -111,25 +111,25 @@ fn java_carries_values_between_versions_alike() {
             }
         }
     }
-    compare(&cases);
+    compare_with_java(&cases);
 }
 
 #[test]
 fn java_has_the_same_defaults() {
-    let codecs = codecs::all();
+    let codecs = codecs::all_codecs();
     let mut cases = Vec::new();
     for codec in &codecs {
         for version in codec.schema.versions.min..=codec.schema.versions.max {
             cases.push((codec, version, version, None));
         }
     }
-    compare(&cases);
+    compare_with_java(&cases);
 }
 
 #[test]
-fn java_has_the_same_tables() {
+fn java_has_the_same_error_codes_api_keys_and_header_versions() {
     let questions = ["errors", "apis", "header-versions"].map(str::to_owned);
-    let [errors, apis, header_versions] = ask(&questions).try_into().unwrap();
+    let [errors, apis, header_versions] = query_java_oracle(&questions).try_into().unwrap();
 
     let ours = ErrorCode::ALL.iter().map(|error| {
         assert_eq!(ErrorCode::from(error.code()), *error);
@@ -166,7 +166,7 @@ fn java_has_the_same_tables() {
 }
 
 #[test]
-fn java_reads_our_headers_and_fallback() {
+fn java_agrees_on_request_headers_and_the_api_versions_fallback() {
     let request = HeartbeatRequest { group_id: Str::from("g"), ..Default::default() };
     let client_id = Some(Str::from("janus-é"));
     let mut questions = vec!["unsupported-api-versions".to_owned()];
@@ -174,7 +174,7 @@ fn java_reads_our_headers_and_fallback() {
         let frame = encode_request(-7, client_id.clone(), &request, version).unwrap().to_bytes();
         questions.push(format!("header {}", hex(&frame[4..])));
     }
-    let answers = ask(&questions);
+    let answers = query_java_oracle(&questions);
 
     // The response to an unsupported ApiVersions version must consist of the length, the
     // correlation id and the body, with no tagged fields in the header.

@@ -5,29 +5,29 @@ use kafka::messages::fetch::{FetchableTopicResponse, PartitionData};
 use kafka::messages::{ApiVersionsRequest, FetchRequest, FetchResponse, MetadataRequest};
 use kafka::{
     ApiKey, Chunks, DecodeReason, Decoder, Encoder, Message, RequestHeader, SERVED, Str,
-    api_versions_response, decode_response, encode_request, encode_response, find_served,
+    api_versions_response, decode_response, encode_request, encode_response, find_supported_api,
     unsupported_api_versions,
 };
 
 use crate::codecs;
 
 #[test]
-fn everything_served_can_be_read_and_written() {
-    let codecs = codecs::all();
+fn every_supported_api_version_has_a_codec() {
+    let codecs = codecs::all_codecs();
     for served in SERVED {
         for codec in codecs.iter().filter(|codec| codec.schema.key == served.key.code()) {
             let versions = codec.schema.versions;
-            assert!(codec.theirs.is_none() || versions.contains(served.min), "{}", served.key);
-            assert!(codec.theirs.is_none() || versions.contains(served.max), "{}", served.key);
+            assert!(codec.reference.is_none() || versions.contains(served.min), "{}", served.key);
+            assert!(codec.reference.is_none() || versions.contains(served.max), "{}", served.key);
         }
-        assert_eq!(find_served(served.key), Some(served));
+        assert_eq!(find_supported_api(served.key), Some(served));
     }
     assert!(SERVED.is_sorted_by(|a, b| a.key < b.key));
-    assert_eq!(find_served(ApiKey::LeaderAndIsr), None);
+    assert_eq!(find_supported_api(ApiKey::LeaderAndIsr), None);
 }
 
 #[test]
-fn api_versions_names_what_is_served() {
+fn api_versions_lists_the_supported_apis() {
     let row = |key: ApiKey| {
         let response = api_versions_response();
         let found = response.api_keys.iter().find(|row| row.api_key == key.code());
@@ -35,7 +35,7 @@ fn api_versions_names_what_is_served() {
     };
     // Produce 0 to 2 are advertised for old librdkafka versions, although they are rejected.
     assert_eq!(row(ApiKey::Produce), Some((0, 13)));
-    assert!(!find_served(ApiKey::Produce).unwrap().has(2));
+    assert!(!find_supported_api(ApiKey::Produce).unwrap().supports_version(2));
     assert_eq!(row(ApiKey::Fetch), Some((4, 18)));
     assert_eq!(row(ApiKey::SaslHandshake), Some((0, 1)));
     assert_eq!(row(ApiKey::ShareGroupHeartbeat), None);
@@ -43,7 +43,7 @@ fn api_versions_names_what_is_served() {
 }
 
 #[test]
-fn api_versions_answers_have_the_old_header() {
+fn api_versions_responses_use_header_version_0() {
     let response = kafka::messages::ApiVersionsResponse::default();
     let frame = encode_response(1, &response, 3).unwrap().to_bytes();
     // The expected bytes are the frame length, the correlation id (with no tagged fields in the
@@ -54,7 +54,7 @@ fn api_versions_answers_have_the_old_header() {
 }
 
 #[test]
-fn an_unknown_version_of_api_versions_is_answered_in_version_0() {
+fn an_unknown_api_versions_version_gets_a_version_0_response() {
     let mut request = Encoder::new();
     RequestHeader {
         api_key: ApiKey::ApiVersions,
@@ -65,7 +65,7 @@ fn an_unknown_version_of_api_versions_is_answered_in_version_0() {
     .encode(&mut request)
     .unwrap();
     let header = RequestHeader::decode(&mut Decoder::new(request.finish().to_bytes())).unwrap();
-    assert!(!find_served(header.api_key).unwrap().has(header.api_version));
+    assert!(!find_supported_api(header.api_key).unwrap().supports_version(header.api_version));
 
     let frame = unsupported_api_versions(header.correlation_id).unwrap().to_bytes();
     let answer = decode_response::<ApiVersionsRequest>(frame.slice(4..), 9, 0).unwrap();
@@ -75,7 +75,7 @@ fn an_unknown_version_of_api_versions_is_answered_in_version_0() {
 }
 
 #[test]
-fn a_request_crosses_in_old_and_new_headers() {
+fn a_request_round_trips_with_flexible_and_non_flexible_headers() {
     for version in [1, 9, 13] {
         let request = MetadataRequest { topics: None, ..Default::default() };
         let sent = encode_request(3, Some(Str::from_static("c")), &request, version).unwrap();
@@ -129,14 +129,14 @@ fn large_record_sets_are_not_copied() {
 }
 
 #[test]
-fn a_response_to_another_request_is_an_error() {
+fn a_response_with_the_wrong_correlation_id_is_an_error() {
     let frame = encode_response(1, &fetch_response(Vec::new()), 17).unwrap().to_bytes();
     let error = decode_response::<FetchRequest>(frame.slice(4..), 2, 17).unwrap_err();
     assert_eq!(error.reason, DecodeReason::CorrelationId { expected: 2, found: 1 });
 }
 
 #[test]
-fn bytes_behind_a_message_are_left_alone() {
+fn trailing_bytes_after_a_message_are_ignored() {
     let mut bytes = vec![0, 0, 0, 0];
     bytes.extend([9, 9]);
     let mut d = Decoder::new(bytes.into());

@@ -12,7 +12,7 @@ use kafka::{
 };
 use proptest::prelude::*;
 
-fn written(write: impl FnOnce(&mut Encoder)) -> Vec<u8> {
+fn encoded_bytes(write: impl FnOnce(&mut Encoder)) -> Vec<u8> {
     let mut e = Encoder::new();
     write(&mut e);
     e.finish().to_bytes().to_vec()
@@ -22,12 +22,12 @@ fn decoder(bytes: &[u8]) -> Decoder {
     Decoder::new(Bytes::copy_from_slice(bytes))
 }
 
-fn reason<T: std::fmt::Debug>(result: Result<T, DecodeError>) -> DecodeReason {
+fn error_reason<T: std::fmt::Debug>(result: Result<T, DecodeError>) -> DecodeReason {
     result.unwrap_err().reason
 }
 
 #[test]
-fn varints_are_those_of_protocol_buffers() {
+fn varints_match_the_protocol_buffers_encoding() {
     for (value, bytes) in [
         (0, vec![0]),
         (127, vec![0x7f]),
@@ -35,28 +35,28 @@ fn varints_are_those_of_protocol_buffers() {
         (300, vec![0xac, 2]),
         (u32::MAX, vec![0xff, 0xff, 0xff, 0xff, 0x0f]),
     ] {
-        assert_eq!(written(|e| e.unsigned_varint(value)), bytes);
+        assert_eq!(encoded_bytes(|e| e.unsigned_varint(value)), bytes);
         assert_eq!(decoder(&bytes).unsigned_varint(), Ok(value));
     }
-    assert_eq!(written(|e| e.varint(-1)), [1]);
-    assert_eq!(written(|e| e.varint(1)), [2]);
-    assert_eq!(written(|e| e.varlong(i64::MIN)), [[0xff; 9].as_slice(), &[1]].concat());
+    assert_eq!(encoded_bytes(|e| e.varint(-1)), [1]);
+    assert_eq!(encoded_bytes(|e| e.varint(1)), [2]);
+    assert_eq!(encoded_bytes(|e| e.varlong(i64::MIN)), [[0xff; 9].as_slice(), &[1]].concat());
 }
 
 proptest! {
     #[test]
-    fn zigzag_varints_come_back(int in any::<i32>(), long in any::<i64>()) {
-        prop_assert_eq!(decoder(&written(|e| e.varint(int))).varint(), Ok(int));
-        prop_assert_eq!(decoder(&written(|e| e.varlong(long))).varlong(), Ok(long));
+    fn zigzag_varints_round_trip(int in any::<i32>(), long in any::<i64>()) {
+        prop_assert_eq!(decoder(&encoded_bytes(|e| e.varint(int))).varint(), Ok(int));
+        prop_assert_eq!(decoder(&encoded_bytes(|e| e.varlong(long))).varlong(), Ok(long));
     }
 }
 
 #[test]
-fn endless_varints_are_errors() {
+fn overlong_varints_are_errors() {
     let bytes = [0x80; 20];
-    assert_eq!(reason(decoder(&bytes).unsigned_varint()), DecodeReason::VarintTooLong(5));
-    assert_eq!(reason(decoder(&bytes).varlong()), DecodeReason::VarintTooLong(10));
-    let cut = reason(decoder(&bytes[..3]).varint());
+    assert_eq!(error_reason(decoder(&bytes).unsigned_varint()), DecodeReason::VarintTooLong(5));
+    assert_eq!(error_reason(decoder(&bytes).varlong()), DecodeReason::VarintTooLong(10));
+    let cut = error_reason(decoder(&bytes[..3]).varint());
     assert_eq!(cut, DecodeReason::Truncated { wanted: 4, remaining: 3 });
 }
 
@@ -67,7 +67,7 @@ fn malformed_text_is_replaced_as_kafka_replaces_it() {
 }
 
 #[test]
-fn an_error_says_what_and_where() {
+fn a_decode_error_reports_its_reason_and_position() {
     // The transactional id declares 200 bytes, but only three follow.
     let error = ProduceRequest::decode(&mut decoder(&[0, 200, 1, 2, 3]), 3).unwrap_err();
     assert_eq!(error.to_string(), "200 more bytes are needed but only 3 remain at byte 2");
@@ -80,7 +80,7 @@ fn an_error_says_what_and_where() {
 }
 
 #[test]
-fn a_count_without_elements_allocates_nothing() {
+fn an_array_length_without_elements_allocates_nothing() {
     // Declare an array of `i32::MAX` elements without any data. A decoder that trusted this length
     // would allocate gigabytes.
     let error = MetadataRequest::decode(&mut decoder(&[0x7f, 0xff, 0xff, 0xff]), 0).unwrap_err();
@@ -88,13 +88,13 @@ fn a_count_without_elements_allocates_nothing() {
 }
 
 #[test]
-fn a_frame_of_tiny_values_runs_out_of_its_budget() {
+fn a_frame_of_tiny_values_exceeds_the_memory_budget() {
     // Encode a million empty strings. Each takes one byte on the wire but 32 in memory, so decoding
     // must exceed the memory budget.
-    let mut bytes = written(|e| e.unsigned_varint((1 << 20) + 1));
+    let mut bytes = encoded_bytes(|e| e.unsigned_varint((1 << 20) + 1));
     bytes.resize(bytes.len() + (1 << 20), 1);
     let strings = decoder(&bytes).array(true, 0, 1, |d, _| d.string(true));
-    assert_eq!(reason(strings), DecodeReason::TooMuchMemory);
+    assert_eq!(error_reason(strings), DecodeReason::TooMuchMemory);
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn unknown_tagged_fields_are_skipped_and_sizes_checked() {
     *bytes.last_mut().unwrap() = 1;
     bytes.extend([0, 3, 2, b'x', 0]);
     let left = FetchRequest::decode(&mut decoder(&bytes), 12);
-    assert_eq!(reason(left), DecodeReason::TaggedFieldSize { tag: 0, left: 1 });
+    assert_eq!(error_reason(left), DecodeReason::TaggedFieldSize { tag: 0, left: 1 });
     bytes.pop();
     let at = bytes.len() - 3;
     bytes[at] = 2;
@@ -122,7 +122,7 @@ fn unknown_tagged_fields_are_skipped_and_sizes_checked() {
 }
 
 #[test]
-fn a_version_says_what_it_cannot_carry() {
+fn encoding_a_value_that_the_version_cannot_represent_is_an_error() {
     let encode = |message: &dyn Fn(&mut Encoder) -> Result<(), EncodeError>| {
         message(&mut Encoder::new()).unwrap_err().to_string()
     };
@@ -145,7 +145,7 @@ fn a_version_says_what_it_cannot_carry() {
 }
 
 #[test]
-fn offsets_keys_are_those_in_kafkas_logs() {
+fn consumer_offsets_keys_match_kafkas_encoding() {
     let key = OffsetsKey::OffsetCommit(OffsetCommitKey {
         group: Str::from("g"),
         topic: Str::from("t"),
@@ -174,7 +174,7 @@ fn a_value_starts_with_its_version() {
     assert_eq!(bytes[..2], [0, 3]);
     assert_eq!(OffsetCommitValue::from_versioned(bytes), Ok(value));
     let newer = OffsetCommitValue::from_versioned(Bytes::from_static(&[0, 5]));
-    assert!(matches!(reason(newer), DecodeReason::UnsupportedVersion { version: 5, .. }));
+    assert!(matches!(error_reason(newer), DecodeReason::UnsupportedVersion { version: 5, .. }));
 }
 
 #[test]

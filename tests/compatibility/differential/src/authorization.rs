@@ -7,14 +7,14 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
-use crate::session::{Episode, Request, Session, Step};
+use crate::session::{Request, Session, Step, TestCase};
 
 const REQUESTS: &str = "tests/compatibility/differential/authorization.txt";
 const USERS: [&str; 2] = ["alice", "bob"];
 const EPISODES_PER_SWITCH: u64 = 8;
 
-pub(crate) fn record(session: &mut Session, seed: u64) -> Result<Episode> {
-    session.begin_episode(seed)?;
+pub(crate) fn record_case(session: &mut Session, seed: u64) -> Result<TestCase> {
+    session.begin_case(seed)?;
     let (random, prefix) = (&mut StdRng::seed_from_u64(seed), session.normalizer.prefix.clone());
     let text = std::fs::read_to_string(REQUESTS).context(REQUESTS)?.replace('@', &prefix);
     let (setup, probes) = text.split_once("\n---\n").context("expected two sections")?;
@@ -28,7 +28,7 @@ pub(crate) fn record(session: &mut Session, seed: u64) -> Result<Episode> {
     }
     let mut steps = parse(setup, random, Step::Call)?;
     let acls: Vec<Value> =
-        (0..pick(random, &[3, 15, 40, 80])).map(|_| acl(random, &prefix)).collect();
+        (0..pick(random, &[3, 15, 40, 80])).map(|_| random_acl(random, &prefix)).collect();
     steps.push(Step::Call(Request {
         api: "CreateAcls".into(),
         version: 3,
@@ -40,7 +40,7 @@ pub(crate) fn record(session: &mut Session, seed: u64) -> Result<Episode> {
         steps.extend(parse(probes, random, |request| Step::CallAs(user.into(), request))?);
     }
     let steps = steps.into_iter().map(|step| session.execute(&step).map(|result| (step, result)));
-    Ok(Episode { seed, steps: steps.collect::<Result<_>>()? })
+    Ok(TestCase { seed, steps: steps.collect::<Result<_>>()? })
 }
 
 fn parse(text: &str, random: &mut StdRng, call: impl Fn(Request) -> Step) -> Result<Vec<Step>> {
@@ -70,7 +70,7 @@ fn pick<T: Copy>(random: &mut StdRng, choices: &[T]) -> T {
 }
 
 /// Generates a random ACL. The numbers are the Kafka protocol's enum codes.
-fn acl(random: &mut StdRng, prefix: &str) -> Value {
+fn random_acl(random: &mut StdRng, prefix: &str) -> Value {
     const CLUSTER: i8 = 4;
     const LITERAL: i8 = 3;
     const PREFIXED: i8 = 4;

@@ -42,7 +42,7 @@ impl Defect {
 }
 
 #[derive(Deserialize)]
-struct Description {
+struct BatchSpec {
     codec: u8,
     /// The producer id, producer epoch and base sequence.
     producer: (i64, i16, i32),
@@ -53,7 +53,7 @@ struct Description {
 }
 
 pub(crate) fn encode(value: &Value) -> Result<Vec<u8>> {
-    let batch = Description::deserialize(value)?;
+    let batch = BatchSpec::deserialize(value)?;
     let mut builder = BatchBuilder::new(0);
     builder.compression = Codec::from_id(batch.codec)?;
     (builder.producer_id, builder.producer_epoch, builder.base_sequence) = batch.producer;

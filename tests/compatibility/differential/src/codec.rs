@@ -36,7 +36,7 @@ pub(crate) struct Codec(HashMap<String, Message>);
 
 impl Codec {
     pub(crate) fn load(directory: &Path) -> Self {
-        let messages = schema::read_folder(directory).into_iter().flat_map(|it| it.messages);
+        let messages = schema::read_directory(directory).into_iter().flat_map(|it| it.messages);
         Self(messages.map(|it| (it.name.clone(), it)).collect())
     }
 
@@ -99,7 +99,7 @@ impl Layout<'_> {
         let null = nullable && value.is_null();
         match kind {
             Type::String if null => e.nullable_string(None, self.flexible)?,
-            Type::Struct(_) if null => e.present(false),
+            Type::Struct(_) if null => e.presence_marker(false),
             _ if null => self.encode_length(e, -1),
             Type::Bool => e.bool(value.as_bool().unwrap_or_default()),
             Type::Int8 => e.i8(number(value) as i8),
@@ -116,7 +116,7 @@ impl Layout<'_> {
             Type::Records => e.bytes(&batch::encode(value)?, self.flexible)?,
             Type::Struct(name) => {
                 if nullable {
-                    e.present(true);
+                    e.presence_marker(true);
                 }
                 self.encode_struct(e, name, value)?;
             }
@@ -164,7 +164,7 @@ impl Layout<'_> {
             Type::Records => {
                 json!(d.nullable_bytes(self.flexible)?.as_ref().map(batch::decode).transpose()?)
             }
-            Type::Struct(_) if nullable && !d.present()? => Value::Null,
+            Type::Struct(_) if nullable && !d.is_struct_present()? => Value::Null,
             Type::Struct(name) => self.decode_struct(d, name)?,
             Type::Array(element) => {
                 let length = if self.flexible { d.unsigned_varint()? as i32 - 1 } else { d.i32()? };

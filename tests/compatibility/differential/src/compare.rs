@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn generated_ids_may_differ_but_not_their_equality() {
+    fn generated_ids_may_differ_but_must_map_one_to_one() {
         let ids = |a: i64, b: i64| json!({"Records": [{"ProducerId": a}, {"ProducerId": b}]});
         assert!(compare(ids(5, 6), ids(9, 8)).is_empty());
         assert_eq!(

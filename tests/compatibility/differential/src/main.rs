@@ -20,7 +20,7 @@ use std::path::Path;
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::codec::Codec;
-use crate::session::{Episode, Session};
+use crate::session::{Session, TestCase};
 
 const USAGE: &str = "usage, from the root of the repository:
     differential record|record-acls ADDRESS TRANSCRIPT FIRST_SEED REQUESTS
@@ -28,7 +28,7 @@ const USAGE: &str = "usage, from the root of the repository:
 const SCHEMAS: &str = "proto/kafka/schemas";
 const DOCUMENTED: &str = "tests/compatibility/differential/differences.txt";
 
-type Generator = fn(&mut Session, u64) -> Result<Episode>;
+type Generator = fn(&mut Session, u64) -> Result<TestCase>;
 
 fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -37,7 +37,7 @@ fn main() -> Result<()> {
     match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         [action @ ("record" | "record-acls"), address, path, seed, requests] => {
             let generate: Generator =
-                if action == "record" { workload::record } else { authorization::record };
+                if action == "record" { workload::record_case } else { authorization::record_case };
             let (seed, requests) = (seed.parse().context(USAGE)?, requests.parse().context(USAGE)?);
             record(Session::open(codec, address)?, generate, path, seed, requests)
         }
@@ -69,9 +69,9 @@ fn record(
     let mut file = BufWriter::new(file);
     let mut recorded = 0;
     while recorded < requests {
-        let episode = generate(&mut session, seed)?;
-        recorded += episode.requests();
-        writeln!(file, "{}", serde_json::to_string(&episode)?)?;
+        let case = generate(&mut session, seed)?;
+        recorded += case.request_count();
+        writeln!(file, "{}", serde_json::to_string(&case)?)?;
         seed += 1;
     }
     println!("recorded {recorded} requests");

@@ -48,7 +48,7 @@ const IDENTITY: [&str; 15] = [
     "ProducerId",
 ];
 
-/// Normalizes the responses of one episode (the requests of one seed).
+/// Normalizes the responses of one test case (the requests of one seed).
 #[derive(Default)]
 pub(crate) struct Normalizer {
     /// The name prefix of the topics, groups and other resources that the current test case
@@ -89,7 +89,7 @@ impl Normalizer {
                 items.iter_mut().for_each(|it| self.normalize(field, it));
             }
             Value::Array(items) => {
-                items.retain(|it| !self.is_of_other_episode(it));
+                items.retain(|it| !self.belongs_to_other_case(it));
                 merge_repeated_topics(items);
                 // Sort by name first, so that new topics get the same id aliases on both clusters.
                 items.sort_by(|a, b| text(&a["Name"]).cmp(text(&b["Name"])));
@@ -110,7 +110,7 @@ impl Normalizer {
         }
     }
 
-    fn is_of_other_episode(&self, element: &Value) -> bool {
+    fn belongs_to_other_case(&self, element: &Value) -> bool {
         let names = ["Name", "GroupId", "TransactionalId"].map(|it| text(&element[it]));
         names.iter().any(|it| it.starts_with("seed") && !it.starts_with(&self.prefix))
     }

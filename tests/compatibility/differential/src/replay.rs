@@ -7,7 +7,7 @@ use anyhow::Result;
 use serde_json::json;
 
 use crate::compare::{differences, matches};
-use crate::session::{Episode, Session};
+use crate::session::{Session, TestCase};
 
 #[derive(Default)]
 pub(crate) struct Report {
@@ -33,14 +33,14 @@ impl Report {
         self.compared > 0 && self.unexpected.is_empty()
     }
 
-    pub(crate) fn replay(&mut self, session: &mut Session, episode: &Episode) -> Result<()> {
-        session.begin_episode(episode.seed)?;
-        self.recorded += episode.requests();
-        for (index, (step, expected)) in episode.steps.iter().enumerate() {
+    pub(crate) fn replay(&mut self, session: &mut Session, case: &TestCase) -> Result<()> {
+        session.begin_case(case.seed)?;
+        self.recorded += case.request_count();
+        for (index, (step, expected)) in case.steps.iter().enumerate() {
             let result = session.execute(step);
             let failed = result.is_err();
             let actual = result.unwrap_or_else(|error| format!("{error:#}").into());
-            let api = step.completes().map(|it| it.api.as_str());
+            let api = step.completed_request().map(|it| it.api.as_str());
             let found = differences(api.unwrap_or("Wait"), expected, &actual);
             if let Some(api) = api {
                 self.apis.insert(api.to_owned());
@@ -48,19 +48,21 @@ impl Report {
                 self.identical += usize::from(found.is_empty());
             }
             for difference in &found {
-                self.count(difference, || {
-                    let (seed, step) = (episode.seed, json!(step));
+                self.count_difference(difference, || {
+                    let (seed, step) = (case.seed, json!(step));
                     format!("{difference}\n  seed {seed}, step {index}: {step}\n  Kafka: {expected}\n  Janus: {actual}")
                 });
             }
-            if failed || found.iter().any(|it| api.is_none_or(|api| diverges(api, it))) {
+            if failed
+                || found.iter().any(|it| api.is_none_or(|api| causes_state_divergence(api, it)))
+            {
                 break;
             }
         }
         Ok(())
     }
 
-    fn count(&mut self, difference: &str, example: impl FnOnce() -> String) {
+    fn count_difference(&mut self, difference: &str, example: impl FnOnce() -> String) {
         if let Some((_, count)) = self.documented.iter_mut().find(|it| matches(&it.0, difference)) {
             *count += 1;
             return;
@@ -77,7 +79,7 @@ impl Report {
 
 /// Whether only one of Kafka and Janus accepted a write. Their states then differ, so the seed's
 /// later responses cannot be compared.
-fn diverges(api: &str, difference: &str) -> bool {
+fn causes_state_divergence(api: &str, difference: &str) -> bool {
     let reads = ["Describe", "List", "Fetch", "Find", "Metadata", "OffsetForLeaderEpoch"];
     !reads.iter().any(|it| api.contains(it))
         && (difference.contains("ErrorCode: NONE") || difference.ends_with("-> NONE"))

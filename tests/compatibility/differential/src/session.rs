@@ -48,7 +48,7 @@ pub(crate) enum Step {
 
 impl Step {
     /// The request whose response is the result of this step.
-    pub(crate) fn completes(&self) -> Option<&Request> {
+    pub(crate) fn completed_request(&self) -> Option<&Request> {
         match self {
             Self::Call(request) | Self::CallAs(_, request) | Self::FinishJoin(request) => {
                 Some(request)
@@ -60,14 +60,14 @@ impl Step {
 
 /// One test case: the steps generated from one seed, each with its normalized result.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Episode {
+pub(crate) struct TestCase {
     pub(crate) seed: u64,
     pub(crate) steps: Vec<(Step, Value)>,
 }
 
-impl Episode {
-    pub(crate) fn requests(&self) -> usize {
-        self.steps.iter().filter_map(|(step, _)| step.completes()).count()
+impl TestCase {
+    pub(crate) fn request_count(&self) -> usize {
+        self.steps.iter().filter_map(|(step, _)| step.completed_request()).count()
     }
 }
 
@@ -111,7 +111,7 @@ impl Session {
     }
 
     /// Resets the session for a new seed, and deletes the topics that earlier seeds created.
-    pub(crate) fn begin_episode(&mut self, seed: u64) -> Result<()> {
+    pub(crate) fn begin_case(&mut self, seed: u64) -> Result<()> {
         self.joining = None;
         self.normalizer = Normalizer::new(seed);
         let metadata = self.call("Metadata", 4, json!({}))?;

@@ -14,7 +14,7 @@ fn update(machines: &Machines, flags: &str) -> String {
 
 fn install(machines: &Machines, number: usize, flags: &str) {
     machines.copy_files(number);
-    machines.administer(number, &format!("./start {flags}"));
+    machines.run_admin_script(number, &format!("./start {flags}"));
 }
 
 fn wait_for_problem(machines: &Machines, text: &str) {
@@ -32,14 +32,14 @@ fn settings_and_a_disk_are_installed_without_losing_edits() {
         assert_eq!(update(machines, ""), "");
 
         machines.copy_files(1);
-        machines.administer(
+        machines.run_admin_script(
             1,
             "mkdir -p -m 700 /disk1/lost+found; echo '#' >>/etc/janus/broker.properties",
         );
         let error = machines.shell(1, "./start --update").run().failure(1);
         assert!(error.contains("may have been edited on this host"), "{error}");
-        machines.administer(1, "./start --overwrite; test ! -e /disk1/meta.properties");
-        machines.administer(1, "./start --format; systemctl restart janus-broker");
+        machines.run_admin_script(1, "./start --overwrite; test ! -e /disk1/meta.properties");
+        machines.run_admin_script(1, "./start --format; systemctl restart janus-broker");
         wait_for_problem(
             machines,
             "log.retention.ms: -1 on broker 1, but 604800000 on brokers 2, 3",
@@ -57,7 +57,7 @@ fn settings_and_a_disk_are_installed_without_losing_edits() {
             ("./start; chown -R root:root /disk1", "chown -R janus:janus"),
         ] {
             machines.kill_unit(1, "janus-broker");
-            machines.administer(1, &format!("{cause}; systemctl start janus-broker"));
+            machines.run_admin_script(1, &format!("{cause}; systemctl start janus-broker"));
             eventually(advice, || {
                 fs::read_to_string(machines.log(1, "janus-broker"))
                     .ok()
@@ -81,7 +81,7 @@ fn soak_a_machine_is_replaced_after_the_controllers_and_the_mode_have_changed() 
         janus("status --wait");
         janus("topics create orders");
         machines.janus("produce orders").input("kept\n").success();
-        machines.generate(4);
+        machines.generate_deployment(4);
         machines.add(4);
 
         let hosts = [2, 3, 4].map(host);
@@ -96,7 +96,7 @@ fn soak_a_machine_is_replaced_after_the_controllers_and_the_mode_have_changed() 
                 .success()
                 .then_some(())
         });
-        machines.administer(1, "systemctl disable --now janus-controller");
+        machines.run_admin_script(1, "systemctl disable --now janus-controller");
         janus("quorum remove 101");
         (1..=3).for_each(|it| install(machines, it, "--update"));
         assert!(!machines.is_running(1, "janus-controller"));

@@ -37,7 +37,7 @@ fn steps(page: &str, heading: &str) -> Vec<Example> {
     steps
 }
 
-fn locked_out() -> Vec<Example> {
+fn lockout_runbook_steps() -> Vec<Example> {
     steps("docs/security/users.md", "Locked out")
 }
 
@@ -51,7 +51,7 @@ impl<'a> Operator<'a> {
             let script = "sed -i 's|^log.dirs=.*|&,/disk1|; s|listeners=|listeners = |' /etc/janus/broker.properties
                 printf offsets.topic.num.partitions=2 >>/etc/janus/broker.properties
                 ./start --format";
-            machines.administer(*number, script);
+            machines.run_admin_script(*number, script);
         }
         let path = |name: &str| machines.deployment().join(name).display().to_string();
         let cluster_id = fs::read_to_string(machines.root(1).join("etc/janus/cluster-id")).unwrap();
@@ -78,11 +78,11 @@ impl<'a> Operator<'a> {
 
     /// Runs runbook steps and returns the last output. `targets` lists the machines for each step
     /// that runs on a server's machine.
-    fn follow(&self, steps: &[Example], targets: &[&[usize]]) -> String {
+    fn run_steps(&self, steps: &[Example], targets: &[&[usize]]) -> String {
         let path = format!("{}:{}", binaries().display(), std::env::var("PATH").unwrap());
         let shell = || {
-            let shell = Program::new("bash").variable("PATH", &path);
-            self.variables.iter().fold(shell, |shell, (name, value)| shell.variable(name, value))
+            let shell = Program::new("bash").env("PATH", &path);
+            self.variables.iter().fold(shell, |shell, (name, value)| shell.env(name, value))
         };
         let variables =
             Vec::from_iter(self.variables.iter().map(|(name, value)| format!("{name}={value}")));
@@ -94,8 +94,10 @@ impl<'a> Operator<'a> {
                 continue;
             }
             for number in *targets.next().expect("machines for every such step") {
-                self.machines
-                    .administer(*number, &format!("{}\n{}", variables.join(" "), step.commands));
+                self.machines.run_admin_script(
+                    *number,
+                    &format!("{}\n{}", variables.join(" "), step.commands),
+                );
             }
         }
         assert_eq!(targets.next(), None);
@@ -123,7 +125,7 @@ impl<'a> Operator<'a> {
         );
     }
 
-    fn lose(&self, numbers: &[usize], unit: &str) {
+    fn lose_disks(&self, numbers: &[usize], unit: &str) {
         numbers.iter().for_each(|it| self.machines.kill_unit(*it, unit));
         let paths = match unit {
             BROKER => "/var/lib/janus/broker /disk1",
@@ -131,7 +133,7 @@ impl<'a> Operator<'a> {
             _ => "/var/lib/zookeeper/version-2",
         };
         for number in numbers {
-            self.machines.administer(*number, &format!("rm -r {paths}"));
+            self.machines.run_admin_script(*number, &format!("rm -r {paths}"));
         }
     }
 
@@ -149,7 +151,7 @@ impl<'a> Operator<'a> {
                     .then_some(())
             });
             self.machines.kill_unit(*number, BROKER);
-            self.machines.administer(*number, &format!("{script}\nsystemctl start {BROKER}"));
+            self.machines.run_admin_script(*number, &format!("{script}\nsystemctl start {BROKER}"));
         }
     }
 
@@ -160,14 +162,14 @@ impl<'a> Operator<'a> {
         let of_broker = std::mem::take(&mut steps[2].shown);
         let of_controller = of_broker
             .replace("no responding broker had received", "only lost or silent servers had");
-        let output = self.follow(&steps[..3], &[ALL]);
+        let output = self.run_steps(&steps[..3], &[ALL]);
         let shown =
             if output.contains("recovered from broker") { of_broker } else { of_controller };
         assert_eq!(missing_lines(&shown, &output), [] as [&str; 0], "{output}");
         self.machines.wait_for_status("the missing voters are reported", |status| {
             status["health"] == "degraded" && status["problems"].to_string().contains("has 1 voter")
         });
-        self.follow(&steps[3..], &[&[2, 3]]);
+        self.run_steps(&steps[3..], &[&[2, 3]]);
         self.verify();
     }
 }
@@ -188,14 +190,14 @@ fn soak_lost_ensemble_with_restarted_brokers() {
 }
 
 fn lose_store(operator: &Operator<'_>) {
-    operator.lose(ALL, CONTROLLER);
+    operator.lose_disks(ALL, CONTROLLER);
     if operator.machines.mode == Mode::ZooKeeper {
-        operator.lose(ALL, "zookeeper");
+        operator.lose_disks(ALL, "zookeeper");
         ALL.iter().for_each(|it| operator.machines.start_unit(*it, "zookeeper"));
     }
     operator.restart_brokers("");
     let steps = steps(RECOVERY, "Lost store");
-    operator.follow(&steps[..3], &[ALL, ALL]);
+    operator.run_steps(&steps[..3], &[ALL, ALL]);
     let [(_, id), (_, controllers)] = &operator.variables[3..5] else { unreachable!() };
     eventually("status names the cause without a broker", || {
         let status = operator
@@ -203,7 +205,7 @@ fn lose_store(operator: &Operator<'_>) {
             .janus(&format!("status --controllers {controllers} --cluster-id {id}"));
         status.run().stderr.contains("metadata store rejected").then_some(())
     });
-    operator.follow(&steps[3..], &[]);
+    operator.run_steps(&steps[3..], &[]);
     operator.verify();
 }
 
@@ -211,9 +213,9 @@ fn lose_store(operator: &Operator<'_>) {
 #[ignore = "make soak"]
 fn soak_lost_quorum_with_running_and_with_restarted_brokers() {
     with_operator(Mode::Raft, |operator| {
-        operator.lose(&[2, 3], CONTROLLER);
+        operator.lose_disks(&[2, 3], CONTROLLER);
         operator.recover_quorum();
-        operator.lose(&[2, 3], CONTROLLER);
+        operator.lose_disks(&[2, 3], CONTROLLER);
         operator.restart_brokers("");
         operator.recover_quorum();
     });
@@ -223,22 +225,22 @@ fn soak_lost_quorum_with_running_and_with_restarted_brokers() {
 #[ignore = "make soak"]
 fn soak_lost_disk_lost_password_and_lost_machines() {
     with_operator(Mode::Raft, |operator| {
-        operator.lose(&[2], BROKER);
+        operator.lose_disks(&[2], BROKER);
         let mut lost_disk = steps(RECOVERY, "Lost disk");
         // Skip steps 3 to 5 of the "Lost disk" runbook: they are needed only if the disk held a
         // partition's last in-sync replica.
         lost_disk.drain(2..5);
-        operator.follow(&lost_disk, &[&[2], ALL]);
+        operator.run_steps(&lost_disk, &[&[2], ALL]);
         operator.verify();
 
         operator.machines.janus("users delete admin --yes").success();
-        operator.follow(&locked_out(), &[&[1], &[1], &[1]]);
+        operator.run_steps(&lockout_runbook_steps(), &[&[1], &[1], &[1]]);
         operator.verify();
         assert!(std::net::TcpStream::connect((host(1), 9099)).is_err());
 
-        operator.lose(&[2, 3], CONTROLLER);
-        operator.lose(&[2, 3], BROKER);
-        operator.follow(&steps(RECOVERY, "Lost machines"), &[&[1], &[2, 3]]);
+        operator.lose_disks(&[2, 3], CONTROLLER);
+        operator.lose_disks(&[2, 3], BROKER);
+        operator.run_steps(&steps(RECOVERY, "Lost machines"), &[&[1], &[2, 3]]);
         operator.verify();
     });
 }
@@ -247,17 +249,18 @@ fn soak_lost_disk_lost_password_and_lost_machines() {
 #[ignore = "make soak"]
 fn soak_lost_store_without_a_copy() {
     with_operator(Mode::Raft, |operator| {
-        operator.lose(ALL, CONTROLLER);
+        operator.lose_disks(ALL, CONTROLLER);
         operator.restart_brokers(
             "find /var/lib/janus /disk1 -name 'janus-metadata-checkpoint*' -delete",
         );
-        let (from_logs, locked_out) = (steps(RECOVERY, "If no copy is left"), locked_out());
-        operator.follow(&steps(RECOVERY, "Lost store")[..3], &[ALL, ALL]);
-        operator.follow(&from_logs[..2], &[]);
-        operator.follow(&locked_out[1..4], &[&[1], &[1]]);
-        operator.follow(&from_logs[2..3], &[]);
-        operator.follow(&locked_out[4..], &[&[1]]);
-        operator.follow(&from_logs[3..], &[]);
+        let (from_logs, locked_out) =
+            (steps(RECOVERY, "If no copy is left"), lockout_runbook_steps());
+        operator.run_steps(&steps(RECOVERY, "Lost store")[..3], &[ALL, ALL]);
+        operator.run_steps(&from_logs[..2], &[]);
+        operator.run_steps(&locked_out[1..4], &[&[1], &[1]]);
+        operator.run_steps(&from_logs[2..3], &[]);
+        operator.run_steps(&locked_out[4..], &[&[1]]);
+        operator.run_steps(&from_logs[3..], &[]);
         operator.verify();
     });
 }

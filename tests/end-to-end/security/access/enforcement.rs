@@ -15,19 +15,19 @@ use tonic::Code;
 use super::{
     AUTHORIZER, FETCH_VERSION, OPEN_BY_DEFAULT, SMALL, connect, fetch_request, logs, wait_for_log,
 };
-use crate::failover::zombies::{answer_of, one_record};
-use crate::support::wire::{self, ask};
+use crate::failover::zombies::{read_produce_error, single_record_request};
+use crate::support::wire::{self, call};
 
 fn partition_error(response: FetchResponse) -> ErrorCode {
     response.responses[0].partitions[0].error_code.into()
 }
 
 #[test]
-fn a_fetch_session_and_a_replica_id_cannot_be_borrowed() {
+fn a_fetch_session_and_a_replica_id_cannot_be_used_by_another_client() {
     with_any_cluster(&[SMALL], |cluster| {
         cluster.json("topics create orders");
         let (owner, other) = (&mut connect(cluster), &mut connect(cluster));
-        let session_id = ask(
+        let session_id = call(
             owner,
             &FetchRequest { session_epoch: 0, ..fetch_request("orders") },
             FETCH_VERSION,
@@ -42,7 +42,7 @@ fn a_fetch_session_and_a_replica_id_cannot_be_borrowed() {
                         .to_bytes(),
                 )
                 .unwrap();
-            ErrorCode::from(wire::answer::<FetchRequest>(other, FETCH_VERSION).error_code)
+            ErrorCode::from(wire::read_response::<FetchRequest>(other, FETCH_VERSION).error_code)
         };
         assert_eq!(as_other(next(1)), ErrorCode::FetchSessionIdNotFound);
         assert_eq!(as_other(next(-1)), ErrorCode::None);
@@ -50,7 +50,7 @@ fn a_fetch_session_and_a_replica_id_cannot_be_borrowed() {
             as_other(FetchRequest { replica_id: 1, ..fetch_request("orders") }),
             ErrorCode::ClusterAuthorizationFailed
         );
-        assert_eq!(ask(owner, &next(1), FETCH_VERSION).error_code, 0, "the session is still open");
+        assert_eq!(call(owner, &next(1), FETCH_VERSION).error_code, 0, "the session is still open");
     });
 }
 
@@ -78,10 +78,10 @@ fn revocation_reaches_a_session_and_a_long_poll(cluster: &Cluster) {
     let waiting = FetchRequest { max_wait_ms: 50_000, min_bytes: 1, ..fetch_request("orders") };
     poll.write_all(&wire::frame(&waiting, FETCH_VERSION)).unwrap();
     let session_id =
-        ask(session, &FetchRequest { session_epoch: 0, ..fetch_request("orders") }, FETCH_VERSION)
+        call(session, &FetchRequest { session_epoch: 0, ..fetch_request("orders") }, FETCH_VERSION)
             .session_id;
     let mut next = |session_epoch| {
-        ask(
+        call(
             session,
             &FetchRequest { session_id, session_epoch, ..Default::default() },
             FETCH_VERSION,
@@ -92,18 +92,18 @@ fn revocation_reaches_a_session_and_a_long_poll(cluster: &Cluster) {
     cluster.json("acls add --user ANONYMOUS --producer --topic orders");
     assert_eq!(partition_error(next(2)), ErrorCode::TopicAuthorizationFailed);
     let producer = &mut connect(cluster);
-    producer.write_all(&one_record("orders", b"secret")).unwrap();
-    assert_eq!(answer_of(producer), ErrorCode::None);
+    producer.write_all(&single_record_request("orders", b"secret")).unwrap();
+    assert_eq!(read_produce_error(producer), ErrorCode::None);
     assert_eq!(
-        partition_error(wire::answer::<FetchRequest>(poll, FETCH_VERSION)),
+        partition_error(wire::read_response::<FetchRequest>(poll, FETCH_VERSION)),
         ErrorCode::TopicAuthorizationFailed
     );
 
     cluster.json("acls add --user ANONYMOUS --operation read --topic orders");
     assert!(!next(3).responses[0].partitions[0].records.as_ref().unwrap().is_empty());
     cluster.json("acls remove --user ANONYMOUS --producer --topic orders --yes");
-    producer.write_all(&one_record("orders", b"denied")).unwrap();
-    assert_eq!(answer_of(producer), ErrorCode::TopicAuthorizationFailed);
+    producer.write_all(&single_record_request("orders", b"denied")).unwrap();
+    assert_eq!(read_produce_error(producer), ErrorCode::TopicAuthorizationFailed);
     wait_for_log(
         cluster,
         "deleted ACL Allow Write on Topic:Literal:orders for User:ANONYMOUS from *",
@@ -114,7 +114,7 @@ fn the_controller_checks_roles_and_principals(cluster: &Cluster) {
     cluster.json("acls add --user admin --operation delete --topic orders");
     cluster.json("acls add --user ANONYMOUS --cluster --operation all");
     let (status, runtime) = (cluster.status(), tokio::runtime::Runtime::new().unwrap());
-    let secret = Secret::read(&cluster.data().join("secret")).unwrap();
+    let secret = Secret::read(&cluster.data_dir().join("secret")).unwrap();
     let [cluster_id, endpoint] = [&status["cluster_id"], &status["controllers"][0]["endpoint"]]
         .map(|it| it.as_str().unwrap());
     let submit = |secret, role, principal: Option<&str>, command: &Command| {
@@ -156,9 +156,9 @@ fn denials_are_escaped_and_rate_limited(cluster: &Cluster) {
         .map(|partition| kafka::messages::fetch::FetchPartition { partition, ..Default::default() })
         .collect();
     let stream = &mut connect(cluster);
-    ask(stream, &request, FETCH_VERSION);
+    call(stream, &request, FETCH_VERSION);
     tests::eventually("the suppressed denials are counted", || {
-        ask(stream, &fetch_request("private"), FETCH_VERSION);
+        call(stream, &fetch_request("private"), FETCH_VERSION);
         logs(cluster).contains(" suppressed=").then_some(())
     });
     let lines = logs(cluster).matches(r#"Denied Read on Topic "private\nforged""#).count();
@@ -171,7 +171,7 @@ fn audit_only_mode_logs_and_allows() {
         cluster.json("topics create orders");
         assert_eq!(cluster.json("topics list")[0]["name"], "orders");
         assert_eq!(
-            partition_error(ask(&mut connect(cluster), &fetch_request("orders"), FETCH_VERSION)),
+            partition_error(call(&mut connect(cluster), &fetch_request("orders"), FETCH_VERSION)),
             ErrorCode::None
         );
         wait_for_log(cluster, r#"Would deny Create on Topic "orders""#);

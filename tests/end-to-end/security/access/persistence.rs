@@ -9,7 +9,7 @@ use std::path::Path;
 use cluster::{KafkaCluster, KafkaOptions, KafkaRelease, ServerId};
 use serde_json::Value;
 use tests::{
-    Background, Cluster, Ensemble, Mode, Program, binaries, eventually, janus, with_cluster,
+    BackgroundProcess, Cluster, Ensemble, Mode, Program, binaries, eventually, janus, with_cluster,
     with_cluster_in,
 };
 
@@ -38,13 +38,13 @@ fn populate(cli: Cli<'_>) {
     }
 }
 
-fn lists(cli: Cli<'_>) -> String {
+fn list_security_metadata(cli: Cli<'_>) -> String {
     ["acls list", "users list", "quotas list"].map(|it| cli(it).success()).concat()
 }
 
 fn assert_enforced(cluster: &Cluster) {
     let produce = |topic| {
-        let file = cluster.data().join("librdkafka.properties");
+        let file = cluster.data_dir().join("librdkafka.properties");
         let login =
             format!("-F {} -X sasl.username=alice -X sasl.password={PASSWORD}", file.display());
         cluster.kcat(&format!("{login} -P -t {topic}")).input("a\n").run()
@@ -55,11 +55,13 @@ fn assert_enforced(cluster: &Cluster) {
 
 /// Counts the files under `path` that contain `secret`, and asserts that other OS users cannot
 /// access any of them.
-fn private_copies(path: &Path, secret: &[u8], is_reachable: bool) -> usize {
+fn count_private_files_containing(path: &Path, secret: &[u8], is_reachable: bool) -> usize {
     let Ok(metadata) = path.metadata() else { return 0 };
     let is_reachable = is_reachable && metadata.permissions().mode() & 0o077 != 0;
     if let Ok(entries) = path.read_dir() {
-        return entries.map(|it| private_copies(&it.unwrap().path(), secret, is_reachable)).sum();
+        return entries
+            .map(|it| count_private_files_containing(&it.unwrap().path(), secret, is_reachable))
+            .sum();
     }
     let found = fs::read(path)
         .unwrap_or_default()
@@ -78,18 +80,18 @@ fn a_secured_cluster_keeps_everything_through_two_switches() {
         cluster.json(
             "acls add --user alice --operation read --group a/b --group .. --group \u{1f600}",
         );
-        let expected = lists(cli);
+        let expected = list_security_metadata(cli);
         assert_enforced(cluster);
         for mode in Mode::ALL {
             cluster.json(&format!("mode switch --to {mode}"));
             cluster.json("restart controller 101");
             cluster.json(&format!("topics create after-{mode}"));
-            assert_eq!(lists(cli), expected);
+            assert_eq!(list_security_metadata(cli), expected);
             assert_enforced(cluster);
         }
-        let file = cluster.folder().join("export.json");
+        let file = cluster.scratch_dir().join("export.json");
         cli("metadata export").argument(&file).success();
-        assert_eq!(private_copies(&file, b"stored_key", true), 1);
+        assert_eq!(count_private_files_containing(&file, b"stored_key", true), 1);
         let export = fs::read_to_string(&file).unwrap();
         let record: Value =
             export.lines().find(|it| it.contains("stored_key")).unwrap().parse().unwrap();
@@ -98,7 +100,11 @@ fn a_secured_cluster_keeps_everything_through_two_switches() {
                 .unwrap();
         for server in ["broker-1", "controller-101"] {
             assert!(
-                private_copies(&cluster.data().join(server).join("data"), &key, true) > 0,
+                count_private_files_containing(
+                    &cluster.data_dir().join(server).join("data"),
+                    &key,
+                    true
+                ) > 0,
                 "{server}"
             );
         }
@@ -113,7 +119,7 @@ fn a_secured_cluster_keeps_everything_through_two_switches() {
 }
 
 #[test]
-fn credentials_stay_out_of_an_open_ensemble() {
+fn credentials_are_not_written_to_an_unsecured_zookeeper() {
     with_cluster_in(Mode::ZooKeeper, &[SMALL], |cluster| {
         let create = || cluster.janus("users create alice").input(PASSWORD).run();
         assert!(create().failure(1).contains(UNPROTECTED));
@@ -131,7 +137,7 @@ fn soak_everything_survives_a_recovery_and_an_import() {
     with_cluster(&settings, |cluster| {
         let cli: Cli<'_> = &|words| cluster.janus(words);
         populate(cli);
-        let expected = lists(cli);
+        let expected = list_security_metadata(cli);
         let lost: &[&str] = match cluster.mode {
             Mode::Raft => &["controller 102", "controller 103"],
             Mode::ZooKeeper => &["zookeeper 1"],
@@ -140,12 +146,12 @@ fn soak_everything_survives_a_recovery_and_an_import() {
             cluster.kill(server);
         }
         cluster.json("mode recover --yes");
-        let file = cluster.folder().join("export.json");
+        let file = cluster.scratch_dir().join("export.json");
         cli("metadata export").argument(&file).success();
         with_cluster_in(Mode::Raft, &settings, |new| {
             new.janus("metadata import").argument(&file).success();
             eventually("the import is visible", || {
-                (lists(&|it| new.janus(it)) == expected).then_some(())
+                (list_security_metadata(&|it| new.janus(it)) == expected).then_some(())
             });
         });
     });
@@ -205,7 +211,11 @@ fn server(directory: &Path, role: &str, cluster_id: &str, properties: &str) -> P
 
 /// Starts a Janus controller and broker that take over a Kafka cluster's ZooKeeper ensemble and
 /// broker port.
-fn take_over(directory: &Path, kafka: &KafkaCluster, cluster_id: &str) -> [Background; 2] {
+fn take_over_from_kafka(
+    directory: &Path,
+    kafka: &KafkaCluster,
+    cluster_id: &str,
+) -> [BackgroundProcess; 2] {
     let properties = format!(
         "node.id=101\nlisteners=CONTROLLER://127.0.0.1:0\nzookeeper.connect={}\n",
         kafka.zookeeper_connect()
@@ -227,14 +237,14 @@ fn take_over(directory: &Path, kafka: &KafkaCluster, cluster_id: &str) -> [Backg
 
 #[test]
 #[ignore = "make soak"]
-fn soak_the_znodes_are_those_of_kafka_in_both_directions() {
+fn soak_security_znodes_are_compatible_with_kafka_in_both_directions() {
     let (directory, runtime) =
         (tempfile::tempdir().unwrap(), tokio::runtime::Runtime::new().unwrap());
     let _in_runtime = runtime.enter();
     let mut options = KafkaOptions {
         brokers: 1,
         coordinators: 1,
-        ..crate::upgrades::apache_kafka::small(KafkaRelease::Kafka39)
+        ..crate::upgrades::apache_kafka::small_kafka_options(KafkaRelease::Kafka39)
     };
     options
         .settings
@@ -242,13 +252,13 @@ fn soak_the_znodes_are_those_of_kafka_in_both_directions() {
     options.settings.push(("super.users".into(), "User:ANONYMOUS".into()));
     options.settings.push(("zookeeper.connection.timeout.ms".into(), "60000".into()));
     let mut kafka =
-        runtime.block_on(KafkaCluster::make(&directory.path().join("kafka"), options)).unwrap();
+        runtime.block_on(KafkaCluster::create(&directory.path().join("kafka"), options)).unwrap();
     kafka.start_all().unwrap();
     runtime.block_on(kafka.wait_until_serving()).unwrap();
     let (bootstrap, ensemble) = (kafka.bootstrap(), Ensemble::connect(&kafka.zookeeper_connect()));
     let cli: Cli<'_> = &|words| janus(&format!("--bootstrap {bootstrap} {words}"));
     populate(cli);
-    let expected = lists(cli);
+    let expected = list_security_metadata(cli);
     runtime.block_on(kafka.stop(ServerId::broker(1))).unwrap();
 
     with_cluster_in(Mode::ZooKeeper, &[SMALL, AUTHORIZER, SUPER_USER, UNPROTECTED], |cluster| {
@@ -263,24 +273,24 @@ fn soak_the_znodes_are_those_of_kafka_in_both_directions() {
     });
 
     let id: Value = serde_json::from_slice(&ensemble.tree().0["/cluster/id"].data).unwrap();
-    let servers = take_over(directory.path(), &kafka, id["id"].as_str().unwrap());
+    let servers = take_over_from_kafka(directory.path(), &kafka, id["id"].as_str().unwrap());
     eventually("the broker serves", || {
         (!cli("brokers list").run().stdout.is_empty()).then_some(())
     });
-    assert_eq!(lists(cli), expected);
+    assert_eq!(list_security_metadata(cli), expected);
     cli("users create bob").input(PASSWORD).success();
     cli("acls add --user bob --consumer --topic orders --group billing").success();
     cli("acls remove --user alice --prefixed --yes").success();
     cli("quotas unset --user alice producer_byte_rate request_percentage").success();
     cli("quotas set --default-user --client-id shop request_percentage=10").success();
-    let changed = lists(cli);
+    let changed = list_security_metadata(cli);
     for server in servers {
         server.terminate();
         server.finish();
     }
     kafka.start(ServerId::broker(1)).unwrap();
     runtime.block_on(kafka.wait_until_serving()).unwrap();
-    assert_eq!(lists(cli), changed);
+    assert_eq!(list_security_metadata(cli), changed);
 }
 
 #[test]
@@ -304,7 +314,7 @@ fn format_stores_initial_users_privately_and_never_prints_a_password() {
         assert!(!format(invalid).failure(2).contains("horse") && !data.exists(), "{invalid}");
     }
     format(r#"[name="CN=a,O=b",password="correct,horse",iterations=8192]"#).success();
-    assert_eq!(private_copies(&data, b"stored_key", true), 1);
+    assert_eq!(count_private_files_containing(&data, b"stored_key", true), 1);
     let (name, _, credential) = &config::initial_users::read(&data).unwrap()[0];
     assert_eq!((name.as_str(), credential.iterations), ("CN=a,O=b", 8192));
 }

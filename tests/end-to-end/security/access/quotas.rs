@@ -12,8 +12,8 @@ use kafka::messages::{CreateTopicsRequest, MetadataRequest};
 use tests::{report, with_cluster};
 
 use super::{FETCH_VERSION, SMALL, connect, fetch_request};
-use crate::failover::zombies::{answer_of, one_record};
-use crate::support::wire::ask;
+use crate::failover::zombies::{read_produce_error, single_record_request};
+use crate::support::wire::call;
 
 fn create(
     stream: &mut TcpStream,
@@ -27,7 +27,7 @@ fn create(
         replication_factor: 1,
         ..Default::default()
     }];
-    let response = ask(stream, &CreateTopicsRequest { topics, ..Default::default() }, version);
+    let response = call(stream, &CreateTopicsRequest { topics, ..Default::default() }, version);
     (response.topics[0].error_code.into(), response.throttle_time_ms)
 }
 
@@ -44,10 +44,10 @@ fn every_quota_throttles() {
         ));
         assert!(matches!(create(&mut new(), "prices", 2, 5), (ErrorCode::None, 1..)));
 
-        let (producer, record) = (&mut new(), one_record("orders", &[0; 5000]));
+        let (producer, record) = (&mut new(), single_record_request("orders", &[0; 5000]));
         producer.write_all(&record.repeat(2)).unwrap();
-        assert_eq!(answer_of(producer), ErrorCode::None);
-        let fetched = ask(&mut new(), &fetch_request("orders"), FETCH_VERSION);
+        assert_eq!(read_produce_error(producer), ErrorCode::None);
+        let fetched = call(&mut new(), &fetch_request("orders"), FETCH_VERSION);
         assert_eq!(
             fetched.responses[0].partitions[0].high_watermark, 1,
             "the second request is held back"
@@ -55,9 +55,9 @@ fn every_quota_throttles() {
         assert!(fetched.throttle_time_ms > 0);
 
         cluster.json("quotas unset --default-user consumer_byte_rate");
-        assert_eq!(ask(&mut new(), &fetch_request("orders"), FETCH_VERSION).throttle_time_ms, 0);
+        assert_eq!(call(&mut new(), &fetch_request("orders"), FETCH_VERSION).throttle_time_ms, 0);
         cluster.json("quotas set --user ANONYMOUS request_percentage=0.00001");
-        assert!(ask(&mut new(), &MetadataRequest::default(), 12).throttle_time_ms > 0);
+        assert!(call(&mut new(), &MetadataRequest::default(), 12).throttle_time_ms > 0);
     });
 }
 
@@ -69,14 +69,14 @@ fn soak_quotas_hold_within_ten_percent_over_thirty_seconds() {
     with_cluster(&[SMALL, "controller.quota.window.num=1"], |cluster| {
         cluster.json("topics create orders");
         cluster.json("quotas set --default-user producer_byte_rate=1000000 consumer_byte_rate=2000000 controller_mutation_rate=4");
-        let record = one_record("orders", &[0; 50_000]);
+        let record = single_record_request("orders", &[0; 50_000]);
         let produce: Work<'_> = &|stream| {
             stream.write_all(&record).unwrap();
-            assert_eq!(answer_of(stream), ErrorCode::None);
+            assert_eq!(read_produce_error(stream), ErrorCode::None);
             record.len()
         };
         let consume: Work<'_> = &|stream| {
-            let response = ask(stream, &fetch_request("orders"), FETCH_VERSION);
+            let response = call(stream, &fetch_request("orders"), FETCH_VERSION);
             response.responses[0].partitions[0].records.as_ref().unwrap().len()
         };
         let mutate: Work<'_> = &|stream| {

@@ -8,23 +8,23 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 /// The directory of one cluster. Its servers are killed on drop, even if the test fails.
-pub(crate) struct Folder {
+pub(crate) struct ClusterDirectory {
     folder: TempDir,
 }
 
-impl Folder {
+impl ClusterDirectory {
     pub(crate) fn new() -> Self {
         Self { folder: tempfile::tempdir().unwrap() }
     }
 
-    pub(crate) fn data(&self) -> PathBuf {
+    pub(crate) fn data_dir(&self) -> PathBuf {
         self.folder.path().join("data")
     }
 
     /// Builds a `janus` command for this cluster: `janus WORDS --data DIR`.
     pub(crate) fn command(&self, line: &str) -> Command {
         let mut command = janus(line);
-        command.arg("--data").arg(self.data());
+        command.arg("--data").arg(self.data_dir());
         command
     }
 
@@ -49,7 +49,7 @@ impl Folder {
     }
 
     /// Runs a command with `input` on stdin, and returns its stdout.
-    pub(crate) fn pipe(&self, line: &str, input: &str) -> String {
+    pub(crate) fn run_with_input(&self, line: &str, input: &str) -> String {
         let mut command = self.command(line);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
@@ -60,7 +60,7 @@ impl Folder {
     }
 
     /// Runs a command that must fail with this exit status, and returns its stderr.
-    pub(crate) fn fail(&self, line: &str, status: i32) -> String {
+    pub(crate) fn run_expecting_failure(&self, line: &str, status: i32) -> String {
         let output = self.command(line).output().unwrap();
         assert_eq!(output.status.code(), Some(status), "janus {line}: {}", describe(&output));
         String::from_utf8(output.stderr).unwrap()
@@ -72,7 +72,7 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for ClusterDirectory {
     fn drop(&mut self) {
         for target in ["kill all", "down --wipe --yes"] {
             // Ignore errors: the servers may have stopped already, or never started.

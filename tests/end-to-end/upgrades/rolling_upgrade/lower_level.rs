@@ -5,31 +5,31 @@
 use std::path::PathBuf;
 
 use metadata::features::LATEST;
-use tests::{Program, binaries, eventually, with_cluster_of};
+use tests::{Program, binaries, eventually, with_cluster_of_release};
 
 use super::{BROKERS, CONTROLLERS, FREQUENT_SNAPSHOTS, Operator, SNAPSHOT_COMMITS};
-use crate::support::load::{assert_nothing_broken, under_load};
+use crate::support::load::{assert_no_violations, under_load};
 
 #[test]
 #[ignore = "make soak"]
 fn soak_servers_of_a_lower_level_block_finalizing_and_are_then_locked_out() {
     let old = std::env::var_os("JANUS_LEVEL_1_BIN_DIR").expect("JANUS_LEVEL_1_BIN_DIR is set");
     let (old, new) = (PathBuf::from(old), binaries());
-    with_cluster_of(&old, &[FREQUENT_SNAPSHOTS], |cluster| {
+    with_cluster_of_release(&old, &[FREQUENT_SNAPSHOTS], |cluster| {
         let report = under_load(cluster, |load| {
             let operator = Operator { cluster, load, old: &old, new: &new };
             operator.upgrade_while_blocked();
             operator.roll_back_while_blocked();
             operator.upgrade_controllers_first();
             operator.finalize();
-            operator.administer(&new);
+            operator.change_and_verify_metadata(&new);
             operator.start_outdated_servers();
             // Switch modes, to check that servers of the old release are also rejected with the new
             // metadata store.
             operator.switch_mode();
             operator.start_outdated_servers();
         });
-        assert_nothing_broken(&report);
+        assert_no_violations(&report);
     });
 }
 
@@ -42,7 +42,7 @@ impl Operator<'_> {
         // start one mode switch.
         for controller in [101, 102] {
             self.elect(controller);
-            self.administer(self.new);
+            self.change_and_verify_metadata(self.new);
             self.assert_blocked_by("controller 103");
             self.switch_mode();
         }
@@ -57,7 +57,7 @@ impl Operator<'_> {
         self.cluster
             .wait_for_status("it can be finalized", |it| it["features"]["can_finalize"] == true);
         assert_eq!(self.cluster.json("features finalize --dry-run")["result"], "ready");
-        self.administer(self.old);
+        self.change_and_verify_metadata(self.old);
         self.commit(SNAPSHOT_COMMITS);
     }
 
@@ -66,7 +66,7 @@ impl Operator<'_> {
         self.assert_blocked_by("broker 1");
         self.restart(self.old, &CONTROLLERS);
         self.restart(self.old, &BROKERS[1..]);
-        self.administer(self.old);
+        self.change_and_verify_metadata(self.old);
         self.commit(SNAPSHOT_COMMITS);
     }
 
@@ -76,7 +76,7 @@ impl Operator<'_> {
         self.load.mark_fault("start outdated servers");
         let outdated = |role: &str, id: i32| {
             cluster.json(&format!("stop {role} {id}"));
-            let properties = cluster.data().join(format!("{role}-{id}/server.properties"));
+            let properties = cluster.data_dir().join(format!("{role}-{id}/server.properties"));
             Program::new(self.old.join(format!("janus-{role}"))).argument(properties)
         };
         outdated("broker", 3)

@@ -16,7 +16,7 @@ use kafka::messages::{
 use metadata::features::LATEST;
 use tokio::time::sleep;
 
-use super::wire::{Failure, SERVER_TIMEOUT_MS, accept};
+use super::wire::{RequestError, SERVER_TIMEOUT_MS, check_error_code};
 use super::{Client, PAUSE};
 use crate::history::{Partition, Setting};
 use crate::judge::now;
@@ -26,7 +26,7 @@ const TOPIC: i8 = 2;
 const SET: i8 = 0;
 
 impl Client {
-    pub async fn create(&mut self, name: &str) {
+    pub async fn create_topic(&mut self, name: &str) {
         let Some(topic) = self.history.topic(name).cloned() else { return };
         let assignment = |partition_index| CreatableReplicaAssignment {
             partition_index,
@@ -50,57 +50,57 @@ impl Client {
         };
         let since = now();
         loop {
-            let answer = self.wire.ask_any(&request, 5).await;
-            let code = answer.map(|it| it.topics.first().map_or(-1, |topic| topic.error_code));
-            let failure = match code.and_then(accept) {
-                Ok(()) => return self.tell(format!("created topic {name}")),
-                Err(Failure::Refused(ErrorCode::TopicAlreadyExists)) => {
-                    return self.tell(format!("topic {name} already exists"));
+            let response = self.wire.call_any_broker(&request, 5).await;
+            let code = response.map(|it| it.topics.first().map_or(-1, |topic| topic.error_code));
+            let failure = match code.and_then(check_error_code) {
+                Ok(()) => return self.log_event(format!("created topic {name}")),
+                Err(RequestError::Refused(ErrorCode::TopicAlreadyExists)) => {
+                    return self.log_event(format!("topic {name} already exists"));
                 }
                 Err(failure) => failure,
             };
-            if self.gives_up(since, &format!("create topic {name}"), name, &failure) {
+            if self.check_retry_deadline(since, &format!("create topic {name}"), name, &failure) {
                 return;
             }
             sleep(PAUSE).await;
         }
     }
 
-    pub(super) async fn delete(&mut self, name: &str) {
+    pub(super) async fn delete_topic(&mut self, name: &str) {
         let wanted = DeleteTopicState { name: Some(name.into()), ..Default::default() };
         let request = DeleteTopicsRequest {
             topics: vec![wanted],
             timeout_ms: SERVER_TIMEOUT_MS,
             ..Default::default()
         };
-        let wish = format!("delete topic {name}");
-        let done = self.insist(&wish, name, async |it: &mut Self| {
+        let action = format!("delete topic {name}");
+        let done = self.with_retries(&action, name, async |it: &mut Self| {
             let before = it.topic_id(name);
-            it.evidence.borrow_mut().asks_to_delete(name, before);
-            let answer = it.wire.ask_any(&request, 6).await;
-            match &answer {
+            it.evidence.borrow_mut().record_delete_request(name, before);
+            let response = it.wire.call_any_broker(&request, 6).await;
+            match &response {
                 // Record the deleted topic ids from the response, not `before`: the topic may have
                 // been recreated since that id was looked up.
-                Ok(answer) => {
-                    let deleted = answer.responses.iter().map(|topic| topic.topic_id);
+                Ok(response) => {
+                    let deleted = response.responses.iter().map(|topic| topic.topic_id);
                     it.evidence.borrow_mut().deleted.extend(deleted);
                 }
                 Err(_) => {
                     it.evidence.borrow_mut().deletions_under_way.insert(name.to_owned());
                 }
             }
-            accept(answer?.responses.first().map_or(-1, |topic| topic.error_code))
+            check_error_code(response?.responses.first().map_or(-1, |topic| topic.error_code))
         });
         if done.await.is_some() {
-            self.tell(format!("deleted topic {name}"));
+            self.log_event(format!("deleted topic {name}"));
         }
     }
 
-    pub(super) async fn trim(&mut self, of: &Partition, keep: u32) {
-        let wish = format!("delete all but {keep} records of {of}");
-        let done = self.insist(&wish, &of.topic, async |it: &mut Self| {
+    pub(super) async fn delete_records(&mut self, of: &Partition, keep: u32) {
+        let action = format!("delete all but {keep} records of {of}");
+        let done = self.with_retries(&action, &of.topic, async |it: &mut Self| {
             let (topic, leader) = it.wire.leader(of).await?;
-            let offset = (it.latest(of).await? - i64::from(keep)).max(0);
+            let offset = (it.latest_offset(of).await? - i64::from(keep)).max(0);
             {
                 let mut evidence = it.evidence.borrow_mut();
                 let log = evidence.log(topic, of);
@@ -111,22 +111,22 @@ impl Client {
                 DeleteRecordsTopic { name: of.topic.as_str().into(), partitions: vec![partition] };
             let request =
                 DeleteRecordsRequest { topics: vec![wanted], timeout_ms: SERVER_TIMEOUT_MS };
-            let answer = it.wire.ask(leader, &request, 2).await;
-            if answer.is_err() || it.topic_id(&of.topic) != Some(topic) {
+            let response = it.wire.call(leader, &request, 2).await;
+            if response.is_err() || it.topic_id(&of.topic) != Some(topic) {
                 let mut evidence = it.evidence.borrow_mut();
                 let doubtful = evidence.trims_under_way.entry(of.clone()).or_default();
                 *doubtful = offset.max(*doubtful);
             }
-            let answer = answer?;
-            let answer = answer.topics.first().and_then(|it| it.partitions.first());
-            accept(answer.map_or(-1, |it| it.error_code)).map(|()| offset)
+            let response = response?;
+            let response = response.topics.first().and_then(|it| it.partitions.first());
+            check_error_code(response.map_or(-1, |it| it.error_code)).map(|()| offset)
         });
         if let Some(offset) = done.await {
-            self.tell(format!("deleted the records of {of} before {offset}"));
+            self.log_event(format!("deleted the records of {of} before {offset}"));
         }
     }
 
-    pub(super) async fn alter(&mut self, topic: &str, setting: &Setting) {
+    pub(super) async fn alter_topic_config(&mut self, topic: &str, setting: &Setting) {
         let config = AlterableConfig {
             name: setting.key.as_str().into(),
             config_operation: SET,
@@ -139,17 +139,17 @@ impl Client {
         };
         let request =
             IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-        let wish = format!("{setting} for {topic}");
-        let done = self.insist(&wish, topic, async |it: &mut Self| {
-            let answer = it.wire.ask_any(&request, 1).await?;
-            accept(answer.responses.first().map_or(-1, |it| it.error_code))
+        let action = format!("{setting} for {topic}");
+        let done = self.with_retries(&action, topic, async |it: &mut Self| {
+            let response = it.wire.call_any_broker(&request, 1).await?;
+            check_error_code(response.responses.first().map_or(-1, |it| it.error_code))
         });
         if done.await.is_some() {
-            self.tell(format!("{setting} for topic {topic}"));
+            self.log_event(format!("{setting} for topic {topic}"));
         }
     }
 
-    pub(super) async fn finalize(&mut self) {
+    pub(super) async fn finalize_features(&mut self) {
         let update = FeatureUpdateKey {
             feature: "janus.version".into(),
             max_version_level: LATEST,
@@ -160,9 +160,14 @@ impl Client {
             feature_updates: vec![update],
             validate_only: false,
         };
-        match self.wire.ask_any(&request, 2).await.and_then(|it| accept(it.error_code)) {
-            Ok(()) => self.tell(format!("finalized janus.version {LATEST}")),
-            Err(failure) => self.tell(format!("cannot finalize: {failure}")),
+        match self
+            .wire
+            .call_any_broker(&request, 2)
+            .await
+            .and_then(|it| check_error_code(it.error_code))
+        {
+            Ok(()) => self.log_event(format!("finalized janus.version {LATEST}")),
+            Err(failure) => self.log_event(format!("cannot finalize: {failure}")),
         }
     }
 
@@ -176,15 +181,15 @@ impl Client {
             allow_replication_factor_change: true,
             topics: vec![topic],
         };
-        let wish = format!("move {of} to brokers {to:?}");
-        let done = self.insist(&wish, &of.topic, async |it: &mut Self| {
-            let answer = it.wire.ask_any(&request, 1).await?;
-            accept(answer.error_code)?;
-            let answer = answer.responses.first().and_then(|it| it.partitions.first());
-            accept(answer.map_or(0, |it| it.error_code))
+        let action = format!("move {of} to brokers {to:?}");
+        let done = self.with_retries(&action, &of.topic, async |it: &mut Self| {
+            let response = it.wire.call_any_broker(&request, 1).await?;
+            check_error_code(response.error_code)?;
+            let response = response.responses.first().and_then(|it| it.partitions.first());
+            check_error_code(response.map_or(0, |it| it.error_code))
         });
         if done.await.is_some() {
-            self.tell(format!("started reassigning {of} to brokers {to:?}"));
+            self.log_event(format!("started reassigning {of} to brokers {to:?}"));
         }
     }
 }

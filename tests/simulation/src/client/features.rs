@@ -6,7 +6,7 @@ use kafka::messages::update_features::FeatureUpdateKey;
 use metadata::features::{JANUS_VERSION, Level, Levels, TRANSACTIONS, level_of};
 use tokio::time::sleep;
 
-use super::wire::{Failure, SERVER_TIMEOUT_MS, accept};
+use super::wire::{RequestError, SERVER_TIMEOUT_MS, check_error_code};
 use super::{Client, PAUSE};
 use crate::history::Operation;
 use crate::judge::now;
@@ -16,8 +16,8 @@ use crate::kernel::{SECOND, Time};
 const UPGRADE_TIMEOUT: Time = 7 * SECOND;
 
 impl Client {
-    pub(super) fn level(&self, feature: &str) -> Level {
-        self.metadata.with(|image| match &image.feature_levels {
+    pub(super) fn feature_level(&self, feature: &str) -> Level {
+        self.metadata.with_image(|image| match &image.feature_levels {
             Some(levels) => levels.level(feature),
             None => level_of(&Levels::new(), feature),
         })
@@ -25,17 +25,17 @@ impl Client {
 
     /// Waits for a pending upgrade, then raises `feature` to `level`. Returns false if
     /// `janus.version` is too low.
-    pub(super) async fn enable(&mut self, feature: &str, level: Level) -> bool {
+    pub(super) async fn enable_feature(&mut self, feature: &str, level: Level) -> bool {
         let finalizes = self.history.operations().any(|it| *it == Operation::Finalize);
-        while self.level(JANUS_VERSION) < TRANSACTIONS
+        while self.feature_level(JANUS_VERSION) < TRANSACTIONS
             && finalizes
             && now() < self.began + UPGRADE_TIMEOUT
         {
             sleep(PAUSE).await;
         }
         let since = now();
-        while self.level(JANUS_VERSION) >= TRANSACTIONS {
-            if self.level(feature) >= level {
+        while self.feature_level(JANUS_VERSION) >= TRANSACTIONS {
+            if self.feature_level(feature) >= level {
                 return true;
             }
             let update = FeatureUpdateKey {
@@ -48,9 +48,15 @@ impl Client {
                 feature_updates: vec![update],
                 validate_only: false,
             };
-            let result = self.wire.ask_any(&request, 2).await.and_then(|it| accept(it.error_code));
-            let failure = result.err().unwrap_or(Failure::Refused(ErrorCode::UnsupportedVersion));
-            if self.gives_up(since, &format!("enable {feature} {level}"), "", &failure) {
+            let result = self
+                .wire
+                .call_any_broker(&request, 2)
+                .await
+                .and_then(|it| check_error_code(it.error_code));
+            let failure =
+                result.err().unwrap_or(RequestError::Refused(ErrorCode::UnsupportedVersion));
+            if self.check_retry_deadline(since, &format!("enable {feature} {level}"), "", &failure)
+            {
                 break;
             }
             sleep(PAUSE).await;
@@ -60,11 +66,11 @@ impl Client {
 
     /// Call this after `api` has succeeded. Reports a violation if the scenario never finalizes the
     /// `janus.version` that the API requires.
-    pub(super) fn check_gate(&self, api: &str) {
+    pub(super) fn check_feature_gate(&self, api: &str) {
         let may_be_finalized = self.history.operations().any(|it| *it == Operation::Finalize);
         if self.history.level.is_some_and(|it| it < TRANSACTIONS) && !may_be_finalized {
             let what = format!("{api} succeeded below {JANUS_VERSION} {TRANSACTIONS}");
-            self.evidence.borrow_mut().object("level", "", what);
+            self.evidence.borrow_mut().report_violation("level", "", what);
         }
     }
 }

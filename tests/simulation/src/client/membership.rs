@@ -9,7 +9,7 @@ use kafka::messages::{HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, Syn
 use kafka::{ErrorCode, Str};
 use tokio::time::sleep;
 
-use super::wire::{Failure, accept};
+use super::wire::{RequestError, check_error_code};
 use super::{Client, PAUSE};
 use crate::judge::now;
 use crate::kernel::{MILLISECOND, Time};
@@ -38,12 +38,12 @@ impl Client {
         while now() < until {
             let sent = now();
             let outcome = match joined {
-                true => self.beat(group, &membership).await,
+                true => self.heartbeat(group, &membership).await,
                 false => {
                     // Use a longer timeout: an abandoned JoinGroup leaves a member behind, which
                     // delays the next rebalance.
                     let timeout = self.wire.timeout.replace(JOIN_TIMEOUT);
-                    let entered = self.enter(group, &mut membership).await;
+                    let entered = self.join_and_sync(group, &mut membership).await;
                     self.wire.timeout = timeout;
                     entered
                 }
@@ -55,7 +55,7 @@ impl Client {
                     continue;
                 }
                 Ok(()) => {
-                    self.tell(format!("is a member of group {group}"));
+                    self.log_event(format!("is a member of group {group}"));
                     joined = true;
                     continue;
                 }
@@ -73,7 +73,7 @@ impl Client {
                 _ => {
                     self.wire.forget_coordinator(group);
                     let waits_since = membership.seen.unwrap_or(since);
-                    if self.gives_up(
+                    if self.check_retry_deadline(
                         waits_since,
                         &format!("be a member of group {group}"),
                         group,
@@ -92,9 +92,9 @@ impl Client {
                 ..Default::default()
             };
             // Ignore a failed LeaveGroup: the member is then removed when its session expires.
-            self.wire.ask(coordinator, &request, 2).await.ok();
+            self.wire.call(coordinator, &request, 2).await.ok();
         }
-        self.tell(format!("has left group {group}"));
+        self.log_event(format!("has left group {group}"));
     }
 
     /// Reports a violation if the member was evicted within a session timeout of its last
@@ -102,7 +102,7 @@ impl Client {
     fn check_eviction(&self, group: &str, membership: &Membership) {
         // Skip the eviction check after data loss, because the coordinator may have loaded an
         // outdated or recreated `__consumer_offsets` topic that lacks this member.
-        if self.evidence.borrow().is_repairing_loss() {
+        if self.evidence.borrow().is_recovering_from_loss() {
             return;
         }
         let silent = membership.seen.map(|seen| now().saturating_sub(seen));
@@ -112,11 +112,15 @@ impl Client {
                 self.number,
                 silent / MILLISECOND
             );
-            self.evidence.borrow_mut().object("evicted", group, what);
+            self.evidence.borrow_mut().report_violation("evicted", group, what);
         }
     }
 
-    async fn enter(&mut self, group: &str, membership: &mut Membership) -> Result<(), Failure> {
+    async fn join_and_sync(
+        &mut self,
+        group: &str,
+        membership: &mut Membership,
+    ) -> Result<(), RequestError> {
         let coordinator = self.wire.coordinator(group).await?;
         let protocol =
             JoinGroupRequestProtocol { name: "range".into(), metadata: Bytes::from_static(b"-") };
@@ -131,8 +135,8 @@ impl Client {
             protocols: vec![protocol],
             ..Default::default()
         };
-        let joined = self.wire.ask(coordinator, &request, 3).await?;
-        accept(joined.error_code)?;
+        let joined = self.wire.call(coordinator, &request, 3).await?;
+        check_error_code(joined.error_code)?;
         (membership.id, membership.generation) = (joined.member_id.clone(), joined.generation_id);
         // Build a dummy assignment for each member. The member list is empty unless this client is
         // the group leader.
@@ -147,10 +151,14 @@ impl Client {
             assignments: assignments.collect(),
             ..Default::default()
         };
-        accept(self.wire.ask(coordinator, &request, 2).await?.error_code)
+        check_error_code(self.wire.call(coordinator, &request, 2).await?.error_code)
     }
 
-    async fn beat(&mut self, group: &str, membership: &Membership) -> Result<(), Failure> {
+    async fn heartbeat(
+        &mut self,
+        group: &str,
+        membership: &Membership,
+    ) -> Result<(), RequestError> {
         let coordinator = self.wire.coordinator(group).await?;
         let request = HeartbeatRequest {
             group_id: group.into(),
@@ -158,6 +166,6 @@ impl Client {
             member_id: membership.id.clone(),
             ..Default::default()
         };
-        accept(self.wire.ask(coordinator, &request, 2).await?.error_code)
+        check_error_code(self.wire.call(coordinator, &request, 2).await?.error_code)
     }
 }

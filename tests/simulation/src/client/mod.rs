@@ -28,12 +28,12 @@ use kafka::ErrorCode;
 use metadata::Uuid;
 use tokio::time::sleep;
 
-use self::wire::{Failure, Wire};
-use self::writing::Session;
+use self::wire::{NetworkClient, RequestError};
+use self::writing::ProducerSession;
 pub use self::{probe::Probe, reading::BATCH_BYTES_MAX, runbook::Runbook, writing::decode};
-use crate::cluster::{Metadata, id_of};
-use crate::history::{History, Operation, Producer, Step};
-use crate::judge::{Access, Evidence, LAST_READER, OPERATOR, now};
+use crate::cluster::{MetadataObserver, id_of};
+use crate::history::{History, Operation, ProducerKind, Step};
+use crate::judge::{Access, CheckerEvidence, LAST_READER, OPERATOR, now};
 use crate::kernel::{MILLISECOND, Time};
 use crate::system_calls::kernel;
 
@@ -43,17 +43,17 @@ const PAUSE: Duration = Duration::from_millis(50);
 pub struct Client {
     pub number: u32,
     pub history: Rc<History>,
-    pub evidence: Rc<RefCell<Evidence>>,
+    pub evidence: Rc<RefCell<CheckerEvidence>>,
     /// The committed metadata, which shows whether a topic exists.
-    pub metadata: Metadata,
+    pub metadata: MetadataObserver,
     /// The ZooKeeper connect string and the controller endpoints, if the cluster can switch modes.
     other_mode: Option<(String, Vec<String>)>,
-    producer: Producer,
-    session: Option<Session>,
-    wire: Wire,
+    producer: ProducerKind,
+    session: Option<ProducerSession>,
+    wire: NetworkClient,
     /// The next offset to fetch, by topic id and partition.
     positions: BTreeMap<(Uuid, i32), i64>,
-    /// Each partition's data loss counter (`Exposure::generation`) at the time its fetch position
+    /// Each partition's data loss counter (`DurabilityExemptions::generation`) at the time its fetch position
     /// was set. The position is reset when the counter changes.
     generations: BTreeMap<(Uuid, i32), u32>,
     /// The simulated time at which the scenario started.
@@ -63,14 +63,14 @@ pub struct Client {
 impl Client {
     pub fn new(
         number: u32,
-        producer: Producer,
+        producer: ProducerKind,
         brokers: Vec<String>,
         history: Rc<History>,
-        evidence: Rc<RefCell<Evidence>>,
-        metadata: Metadata,
+        evidence: Rc<RefCell<CheckerEvidence>>,
+        metadata: MetadataObserver,
         other_mode: Option<(String, Vec<String>)>,
     ) -> Self {
-        let wire = Wire::new(brokers);
+        let wire = NetworkClient::new(brokers);
         let (session, positions) = (None, BTreeMap::new());
         Self {
             number,
@@ -87,7 +87,7 @@ impl Client {
         }
     }
 
-    pub async fn take(&mut self, steps: &[Step]) {
+    pub async fn run_steps(&mut self, steps: &[Step]) {
         for step in steps {
             for _ in 0..step.times {
                 self.perform(&step.operation).await;
@@ -103,30 +103,34 @@ impl Client {
             Operation::Produce { to, records, bytes, key } => {
                 self.produce(to, *records, *bytes, *key).await;
             }
-            Operation::Erase { to, key } => self.erase(to, *key).await,
+            Operation::Erase { to, key } => self.produce_tombstone(to, *key).await,
             Operation::Read { from } => self.read(from).await,
             Operation::Reread { from } => self.reread(from).await,
-            Operation::End { of } => self.ask_end(of).await,
-            Operation::Commit { group, of } => self.commit(group, of).await,
-            Operation::Committed { group, of } => self.ask_committed(group, of).await,
+            Operation::End { of } => self.check_end_offset(of).await,
+            Operation::Commit { group, of } => self.commit_offset(group, of).await,
+            Operation::Committed { group, of } => self.check_committed_offset(group, of).await,
             Operation::Join { group, stay_ms } => self.join(group, *stay_ms).await,
-            Operation::Transact(producer) => Box::pin(self.transact(producer)).await,
+            Operation::Transact(producer) => {
+                Box::pin(self.run_transactional_producer(producer)).await
+            }
             Operation::Poll(consumer) => self.poll(consumer).await,
             Operation::Subscribe(member) => self.subscribe(member).await,
-            Operation::Stream(stream) => Box::pin(self.stream(stream)).await,
-            Operation::Relocate { of, on, directory } => self.relocate(of, *on, *directory).await,
+            Operation::Stream(stream) => Box::pin(self.produce_stream(stream)).await,
+            Operation::Relocate { of, on, directory } => {
+                self.move_to_log_dir(of, *on, *directory).await
+            }
             Operation::ElectUnclean { of } => self.elect_unclean(of).await,
             Operation::AddPartitions { topic, count } => self.add_partitions(topic, *count).await,
-            Operation::Create { topic } => self.create(topic).await,
-            Operation::Delete { topic } => self.delete(topic).await,
-            Operation::Trim { of, keep } => self.trim(of, *keep).await,
-            Operation::Alter { topic, setting } => self.alter(topic, setting).await,
+            Operation::Create { topic } => self.create_topic(topic).await,
+            Operation::Delete { topic } => self.delete_topic(topic).await,
+            Operation::Trim { of, keep } => self.delete_records(of, *keep).await,
+            Operation::Alter { topic, setting } => self.alter_topic_config(topic, setting).await,
             Operation::Move { of, to } => self.reassign(of, to).await,
             Operation::Grant { user } => self.change_access(user, Access::Granted).await,
             Operation::Revoke { user } => self.change_access(user, Access::Revoked).await,
             Operation::Plant(defect) => defect.trigger(),
-            Operation::Finalize => self.finalize().await,
-            Operation::Switch => self.switch().await,
+            Operation::Finalize => self.finalize_features().await,
+            Operation::Switch => self.switch_mode().await,
             Operation::Wait { until_ms } => {
                 let until = self.began + until_ms * MILLISECOND;
                 sleep(Duration::from_nanos(until.saturating_sub(now()))).await;
@@ -134,22 +138,22 @@ impl Client {
         }
     }
 
-    fn tell(&self, what: impl Into<String>) {
+    fn log_event(&self, what: impl Into<String>) {
         let who = match self.number {
             LAST_READER => "final consumer".to_owned(),
             OPERATOR => "operator".to_owned(),
             number => format!("client {number}"),
         };
-        self.evidence.borrow_mut().tell(who, what);
+        self.evidence.borrow_mut().log_event(who, what);
     }
 
     /// Retries until success. Returns `None` if the topic does not exist, the error is not
     /// retriable, or the request still fails long after the last fault.
-    async fn insist<T>(
+    async fn with_retries<T>(
         &mut self,
-        wish: &str,
+        action: &str,
         of: &str,
-        mut attempt: impl AsyncFnMut(&mut Self) -> Result<T, Failure>,
+        mut attempt: impl AsyncFnMut(&mut Self) -> Result<T, RequestError>,
     ) -> Option<T> {
         let since = now();
         let mut told = None;
@@ -158,21 +162,21 @@ impl Client {
                 Ok(done) => return Some(done),
                 Err(failure) => failure,
             };
-            self.wire.forget(of);
+            self.wire.invalidate_metadata(of);
             if self.topic_id(of).is_none() {
-                self.tell(format!("cannot {wish}: there is no such topic"));
+                self.log_event(format!("cannot {action}: there is no such topic"));
                 return None;
             }
             let why = failure.to_string();
-            if is_final(&failure) {
-                self.tell(format!("cannot {wish}: {why}"));
+            if is_non_retriable(&failure) {
+                self.log_event(format!("cannot {action}: {why}"));
                 return None;
             }
             if told.as_ref() != Some(&why) {
-                self.tell(format!("cannot {wish} yet: {why}"));
+                self.log_event(format!("cannot {action} yet: {why}"));
                 told = Some(why);
             }
-            if self.gives_up(since, wish, of, &failure) {
+            if self.check_retry_deadline(since, action, of, &failure) {
                 return None;
             }
             sleep(PAUSE).await;
@@ -181,15 +185,21 @@ impl Client {
 
     /// Whether the retry deadline has passed. If so, reports a liveness violation, unless the topic
     /// has lost more data than the failure model allows.
-    fn gives_up(&self, since: Time, wish: &str, of: &str, failure: &Failure) -> bool {
+    fn check_retry_deadline(
+        &self,
+        since: Time,
+        action: &str,
+        of: &str,
+        failure: &RequestError,
+    ) -> bool {
         let mut evidence = self.evidence.borrow_mut();
         let overdue = evidence.is_overdue(since);
         if overdue && !evidence.beyond_the_model.contains(of) {
             let what = format!(
-                "client {} still cannot {wish} long after the last fault: {failure}",
+                "client {} still cannot {action} long after the last fault: {failure}",
                 self.number
             );
-            evidence.object("stuck", of, what);
+            evidence.report_violation("stuck", of, what);
         }
         overdue
     }
@@ -205,18 +215,17 @@ impl Client {
 
     /// The id of the topic that has this name now.
     fn topic_id(&self, name: &str) -> Option<Uuid> {
-        self.metadata.with(|image| image.topics.get(name).map(|topic| topic.id))
+        self.metadata.with_image(|image| image.topics.get(name).map(|topic| topic.id))
     }
 }
 
 /// Whether the request was rejected without side effects.
-fn did_nothing(failure: &Failure) -> bool {
-    is_final(failure)
+fn had_no_side_effects(failure: &RequestError) -> bool {
+    is_non_retriable(failure)
         || matches!(failure.code(), Some(ErrorCode::NotEnoughReplicas | ErrorCode::UnknownTopicId))
 }
 
-/// Whether the error is not retriable.
-fn is_final(failure: &Failure) -> bool {
+fn is_non_retriable(failure: &RequestError) -> bool {
     failure.code().is_some_and(|code| {
         matches!(
             code,
@@ -229,7 +238,7 @@ fn is_final(failure: &Failure) -> bool {
 }
 
 /// Whether a simulated network partition drops any packets that are sent to `broker`.
-fn is_cut_off(broker: i32) -> bool {
+fn is_partitioned(broker: i32) -> bool {
     let cuts = kernel(|it| it.network.cuts.iter().any(|(_, to)| id_of(*to) == broker));
     cuts == Some(true)
 }

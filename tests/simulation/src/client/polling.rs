@@ -11,7 +11,7 @@ use metadata::features::JANUS_VERSION;
 use records::{BatchError, ControlRecord, RecordIter, batches};
 use tokio::time::{sleep, timeout};
 
-use super::wire::{Failure, accept, first};
+use super::wire::{RequestError, check_error_code, first_entry};
 use super::{BATCH_BYTES_MAX, Client, PAUSE, decode};
 use crate::history::{Consumer, Partition};
 use crate::judge::{LogId, Read, now};
@@ -28,7 +28,7 @@ const STALENESS_MAX: Time = 6 * SECOND;
 const LEASE_MAX: Time = 4 * SECOND;
 
 /// A simulated consumer's fetch state: the partition, broker, offset and options of its next Fetch.
-pub(super) struct Cursor {
+pub(super) struct FetchCursor {
     pub log: LogId,
     pub broker: i32,
     pub offset: i64,
@@ -38,7 +38,7 @@ pub(super) struct Cursor {
     pub max_bytes: i32,
 }
 
-impl Cursor {
+impl FetchCursor {
     /// Creates a cursor for `read_committed` fetches that return without waiting.
     pub(super) fn new(log: LogId, broker: i32) -> Self {
         Self {
@@ -59,7 +59,7 @@ impl Client {
         if *read_committed {
             // Wait for any pending feature level upgrade, so that this consumer starts together
             // with the transactional producers. `read_committed` itself works at any feature level.
-            self.enable(JANUS_VERSION, 0).await;
+            self.enable_feature(JANUS_VERSION, 0).await;
         }
         let until = now() + stay_ms * MILLISECOND;
         let (mut offsets, mut since) = (BTreeMap::new(), now());
@@ -67,21 +67,21 @@ impl Client {
             let result = async {
                 let (topic, leader) = self.wire.leader(from).await?;
                 let offset = offsets.entry(topic).or_insert(0);
-                let mut cursor = Cursor {
+                let mut cursor = FetchCursor {
                     offset: *offset,
                     read_committed: *read_committed,
                     rack: *rack,
                     max_wait_ms: MAX_WAIT_MS,
-                    ..Cursor::new((topic, from.index), leader)
+                    ..FetchCursor::new((topic, from.index), leader)
                 };
                 let result = self.poll_until(from, &mut cursor, until, &mut since).await;
                 *offset = cursor.offset;
                 result
             };
             let Err(failure) = result.await else { return };
-            self.wire.forget(&from.topic);
-            self.tell(format!("cannot poll {from} yet: {failure}"));
-            if self.gives_up(since, &format!("poll {from}"), &from.topic, &failure) {
+            self.wire.invalidate_metadata(&from.topic);
+            self.log_event(format!("cannot poll {from} yet: {failure}"));
+            if self.check_retry_deadline(since, &format!("poll {from}"), &from.topic, &failure) {
                 return;
             }
             sleep(2 * PAUSE).await;
@@ -92,17 +92,17 @@ impl Client {
     async fn poll_until(
         &mut self,
         from: &Partition,
-        cursor: &mut Cursor,
+        cursor: &mut FetchCursor,
         until: Time,
         last_success: &mut Time,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), RequestError> {
         let mut leaders = BTreeSet::from([cursor.broker]);
         let mut in_sync_at = now();
         while now() < until {
             let (broker, sent) = (cursor.broker, now());
             let records = self.fetch_at(from, cursor).await?;
             if cursor.broker != broker {
-                self.tell(format!("was redirected to broker {} for {from}", cursor.broker));
+                self.log_event(format!("was redirected to broker {} for {from}", cursor.broker));
                 in_sync_at = now();
                 sleep(PAUSE).await;
                 continue;
@@ -118,10 +118,10 @@ impl Client {
                 in_sync_at = now();
             } else if sent > in_sync_at + LEASE_MAX + MAX_WAIT_MS * MILLISECOND {
                 let what = format!("broker {broker} serves {from} long after it has left the ISR");
-                self.evidence.borrow_mut().object("follower", from, what);
+                self.evidence.borrow_mut().report_violation("follower", from, what);
             }
             if cursor.read_committed && !records.is_empty() {
-                self.stable_offset(from).await?;
+                self.last_stable_offset(from).await?;
             }
         }
         Ok(())
@@ -132,9 +132,9 @@ impl Client {
     pub(super) async fn fetch_at(
         &mut self,
         from: &Partition,
-        cursor: &mut Cursor,
-    ) -> Result<BTreeMap<i64, u64>, Failure> {
-        let Cursor { log, broker, offset, .. } = *cursor;
+        cursor: &mut FetchCursor,
+    ) -> Result<BTreeMap<i64, u64>, RequestError> {
+        let FetchCursor { log, broker, offset, .. } = *cursor;
         let data = self.long_poll(from, cursor).await?;
         if ErrorCode::from(data.error_code) == ErrorCode::OffsetOutOfRange {
             if offset < data.log_start_offset {
@@ -145,16 +145,16 @@ impl Client {
                 let what = format!(
                     "broker {broker} reports that offset {offset} of {from} is out of range"
                 );
-                self.evidence.borrow_mut().object("lost", from, what);
+                self.evidence.borrow_mut().report_violation("lost", from, what);
             }
         }
-        accept(data.error_code)?;
+        check_error_code(data.error_code)?;
         if data.preferred_read_replica > 0 {
             cursor.broker = data.preferred_read_replica;
             return Ok(BTreeMap::new());
         }
         let (offsets, records) =
-            visible_records(&data, offset).map_err(|it| Failure::Silence(it.to_string()))?;
+            visible_records(&data, offset).map_err(|it| RequestError::Silence(it.to_string()))?;
         let limit =
             if cursor.read_committed { data.last_stable_offset } else { data.high_watermark };
         let mut evidence = self.evidence.borrow_mut();
@@ -163,7 +163,7 @@ impl Client {
                 "broker {broker} returned offsets {offsets:?} of {from} with last stable offset {} and high watermark {}",
                 data.last_stable_offset, data.high_watermark
             );
-            evidence.object("unstable", from, what);
+            evidence.report_violation("unstable", from, what);
         }
         let committed = &mut evidence.log(log.0, from).committed;
         for (offset, number) in &records {
@@ -190,8 +190,8 @@ impl Client {
     async fn long_poll(
         &mut self,
         from: &Partition,
-        cursor: &Cursor,
-    ) -> Result<PartitionData, Failure> {
+        cursor: &FetchCursor,
+    ) -> Result<PartitionData, RequestError> {
         let partition = FetchPartition {
             partition: from.index,
             current_leader_epoch: -1,
@@ -214,7 +214,7 @@ impl Client {
             ..Default::default()
         };
         let (sent, mut is_due) = (now(), false);
-        let mut response = std::pin::pin!(self.wire.ask(cursor.broker, &request, 13));
+        let mut response = std::pin::pin!(self.wire.call(cursor.broker, &request, 13));
         let response = loop {
             if let Ok(response) = timeout(WAKE_UP_TIMEOUT, &mut response).await {
                 break response?;
@@ -229,17 +229,17 @@ impl Client {
                     "broker {} keeps a fetch of {from} waiting although offset {} is committed",
                     cursor.broker, cursor.offset
                 );
-                evidence.object("wake-up", from, what);
+                evidence.report_violation("wake-up", from, what);
             }
-            is_due =
-                !cursor.read_committed && evidence.least_end(cursor.log.0, from) > cursor.offset;
+            is_due = !cursor.read_committed
+                && evidence.min_end_offset(cursor.log.0, from) > cursor.offset;
         };
-        accept(response.error_code)?;
-        first(response.responses.into_iter().flat_map(|it| it.partitions))
+        check_error_code(response.error_code)?;
+        first_entry(response.responses.into_iter().flat_map(|it| it.partitions))
     }
 
     /// Lists the last stable offset, and records it for the checker.
-    pub(super) async fn stable_offset(&mut self, of: &Partition) -> Result<i64, Failure> {
+    pub(super) async fn last_stable_offset(&mut self, of: &Partition) -> Result<i64, RequestError> {
         let (topic, leader) = self.wire.leader(of).await?;
         let partition = ListOffsetsPartition {
             partition_index: of.index,
@@ -251,9 +251,9 @@ impl Client {
         let request =
             ListOffsetsRequest { replica_id: -1, isolation_level: 1, topics, ..Default::default() };
         let sent = now();
-        let response = self.wire.ask(leader, &request, 6).await?;
-        let listed = first(response.topics.into_iter().flat_map(|it| it.partitions))?;
-        accept(listed.error_code)?;
+        let response = self.wire.call(leader, &request, 6).await?;
+        let listed = first_entry(response.topics.into_iter().flat_map(|it| it.partitions))?;
+        check_error_code(listed.error_code)?;
         // Skip topics that may be recreated: ListOffsets identifies the topic by name, not by id.
         if !self.history.deletes(&of.topic) && !self.may_lack_records(topic) {
             let mut evidence = self.evidence.borrow_mut();

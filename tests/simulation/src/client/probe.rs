@@ -7,7 +7,7 @@ use kafka::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduc
 use records::{BatchBuilder, Record};
 
 use super::Client;
-use super::wire::{Failure, SERVER_TIMEOUT_MS, accept, first};
+use super::wire::{RequestError, SERVER_TIMEOUT_MS, check_error_code, first_entry};
 use crate::history::Partition;
 use crate::judge::now;
 use crate::kernel::Time;
@@ -24,20 +24,20 @@ pub struct Probe {
 impl Client {
     /// Creates a topic, and writes to its first partition until the task is dropped.
     pub async fn produce_continuously(&mut self, topic: &str, probe: &Probe) {
-        self.create(topic).await;
+        self.create_topic(topic).await;
         let partition = Partition { topic: topic.into(), index: 0 };
         loop {
             if self.write_empty_record(&partition).await.is_ok() {
                 probe.acknowledged.borrow_mut().push(now());
             } else {
-                self.wire.forget(topic);
+                self.wire.invalidate_metadata(topic);
                 tokio::time::sleep(probe.backoff.take()).await;
             }
             tokio::time::sleep(INTERVAL).await;
         }
     }
 
-    async fn write_empty_record(&mut self, to: &Partition) -> Result<(), Failure> {
+    async fn write_empty_record(&mut self, to: &Partition) -> Result<(), RequestError> {
         let (topic_id, leader) = self.wire.leader(to).await?;
         let mut batch = BatchBuilder::new(0);
         batch.push(&Record {
@@ -56,7 +56,9 @@ impl Client {
             topic_data,
             ..Default::default()
         };
-        let response = self.wire.ask(leader, &request, 13).await?;
-        accept(first(first(response.responses)?.partition_responses)?.error_code)
+        let response = self.wire.call(leader, &request, 13).await?;
+        check_error_code(
+            first_entry(first_entry(response.responses)?.partition_responses)?.error_code,
+        )
     }
 }

@@ -8,7 +8,7 @@ use metadata::Uuid;
 use records::{RecordIter, batches};
 
 use super::Client;
-use super::wire::{Failure, accept};
+use super::wire::{RequestError, check_error_code};
 use super::writing::decode;
 use crate::history::Partition;
 use crate::judge::{LAST_READER, Record};
@@ -19,8 +19,7 @@ pub const BATCH_BYTES_MAX: usize = 64 << 20;
 /// The fetch size limit. Some batches exceed it, to test that a broker still returns the first one.
 const FETCH_BYTES: i32 = 1 << 20;
 
-/// The result of one fetch.
-struct Fetched {
+struct FetchResult {
     records: Vec<(i64, Record)>,
     next: i64,
     /// The high watermark.
@@ -31,11 +30,11 @@ struct Fetched {
 
 impl Client {
     pub(super) async fn read(&mut self, from: &Partition) {
-        let wish = format!("read {from}");
+        let action = format!("read {from}");
         let mut count = 0;
         loop {
-            let step =
-                self.insist(&wish, &from.topic, async |it: &mut Self| it.read_on(from).await);
+            let step = self
+                .with_retries(&action, &from.topic, async |it: &mut Self| it.read_next(from).await);
             match step.await {
                 Some((read, false)) => count += read,
                 Some((read, true)) => {
@@ -47,11 +46,11 @@ impl Client {
         }
         if self.number == LAST_READER
             && let Some(topic) = self.topic_id(&from.topic)
-            && !self.evidence.borrow().exposure.is_exposed((topic, from.index))
+            && !self.evidence.borrow().exposure.is_exempt((topic, from.index))
         {
             self.evidence.borrow_mut().log(topic, from).found_all = true;
         }
-        self.tell(format!("read {count} records of {from}, to the end"));
+        self.log_event(format!("read {count} records of {from}, to the end"));
     }
 
     pub(super) async fn reread(&mut self, from: &Partition) {
@@ -63,7 +62,7 @@ impl Client {
 
     /// Fetches once. Returns the number of records, and whether the client has reached the end
     /// offset.
-    async fn read_on(&mut self, from: &Partition) -> Result<(usize, bool), Failure> {
+    async fn read_next(&mut self, from: &Partition) -> Result<(usize, bool), RequestError> {
         let (topic, leader) = self.wire.leader(from).await?;
         let place = (topic, from.index);
         let generation = self.evidence.borrow().exposure.generation(place);
@@ -79,19 +78,19 @@ impl Client {
         if let Some(first) = fetched.out_of_range {
             if position >= first && known.is_some() {
                 if self.may_lack_records(topic) {
-                    return Err(Failure::Refused(ErrorCode::OffsetOutOfRange));
+                    return Err(RequestError::Refused(ErrorCode::OffsetOutOfRange));
                 }
                 let what = format!(
                     "client {} has read {from} up to {position}, and now broker {leader} reports a lower log end offset",
                     self.number
                 );
-                self.evidence.borrow_mut().object("lost", from, what);
+                self.evidence.borrow_mut().report_violation("lost", from, what);
             }
             self.positions.remove(&place);
             if first > position {
                 self.positions.insert(place, first);
                 let mut evidence = self.evidence.borrow_mut();
-                evidence.read(self.number, (topic, from), &[], true);
+                evidence.record_fetch(self.number, (topic, from), &[], true);
                 if self.number == LAST_READER {
                     // Retention advanced the log start offset during the final read. Drop the
                     // records below it.
@@ -99,10 +98,10 @@ impl Client {
                     *found = found.split_off(&first);
                 }
             }
-            return Err(Failure::Refused(ErrorCode::OffsetOutOfRange));
+            return Err(RequestError::Refused(ErrorCode::OffsetOutOfRange));
         }
         let count = fetched.records.len();
-        self.evidence.borrow_mut().read(
+        self.evidence.borrow_mut().record_fetch(
             self.number,
             (topic, from),
             &fetched.records,
@@ -110,7 +109,7 @@ impl Client {
         );
         self.positions.insert(place, fetched.next);
         if fetched.next == position && position < fetched.end {
-            return Err(Failure::Silence(format!(
+            return Err(RequestError::Silence(format!(
                 "empty fetch at offset {position}, below the high watermark {}",
                 fetched.end
             )));
@@ -119,7 +118,7 @@ impl Client {
         if fetched.next >= end && self.number == LAST_READER {
             // Get the end offset from ListOffsets, which fails while a new leader's high watermark
             // is stale.
-            end = self.latest(from).await?;
+            end = self.latest_offset(from).await?;
         }
         Ok((count, fetched.next >= end))
     }
@@ -130,7 +129,7 @@ impl Client {
         leader: i32,
         from: &Partition,
         position: i64,
-    ) -> Result<Fetched, Failure> {
+    ) -> Result<FetchResult, RequestError> {
         let partition = FetchPartition {
             partition: from.index,
             current_leader_epoch: -1,
@@ -147,11 +146,11 @@ impl Client {
             topics: vec![wanted],
             ..Default::default()
         };
-        let answer = self.wire.ask(leader, &request, 13).await?;
-        accept(answer.error_code)?;
+        let answer = self.wire.call(leader, &request, 13).await?;
+        check_error_code(answer.error_code)?;
         let data = answer.responses.first().and_then(|it| it.partitions.first());
-        let data = data.ok_or_else(|| Failure::Silence("empty response".into()))?;
-        let mut fetched = Fetched {
+        let data = data.ok_or_else(|| RequestError::Silence("empty response".into()))?;
+        let mut fetched = FetchResult {
             records: Vec::new(),
             next: position,
             end: data.high_watermark,
@@ -161,12 +160,12 @@ impl Client {
             fetched.out_of_range = Some(data.log_start_offset);
             return Ok(fetched);
         }
-        accept(data.error_code)?;
+        check_error_code(data.error_code)?;
         let set: Bytes = data.records.as_ref().map(|it| it.to_bytes()).unwrap_or_default();
         // Stop at the first parse error: a fetch response may end with a partial batch.
         for (range, header) in batches(&set).map_while(Result::ok) {
             let damaged =
-                |error| Failure::Silence(format!("{from} at {}: {error}", header.base_offset));
+                |error| RequestError::Silence(format!("{from} at {}: {error}", header.base_offset));
             header.check_crc(&set[range.clone()]).map_err(damaged)?;
             for record in RecordIter::new(&set.slice(range), BATCH_BYTES_MAX).map_err(damaged)? {
                 let record = record.map_err(damaged)?;
@@ -183,31 +182,31 @@ impl Client {
         Ok(fetched)
     }
 
-    pub(super) async fn ask_end(&mut self, of: &Partition) {
-        let wish = format!("list the end offset of {of}");
-        let told = self.insist(&wish, &of.topic, async |it: &mut Self| {
+    pub(super) async fn check_end_offset(&mut self, of: &Partition) {
+        let action = format!("list the end offset of {of}");
+        let told = self.with_retries(&action, &of.topic, async |it: &mut Self| {
             let before = it.topic_id(&of.topic);
-            let least = before.map(|topic| it.evidence.borrow_mut().least_end(topic, of));
+            let least = before.map(|topic| it.evidence.borrow_mut().min_end_offset(topic, of));
             let (id, _) = it.wire.leader(of).await?;
-            let end = it.latest(of).await?;
+            let end = it.latest_offset(of).await?;
             if Some(end) < least && it.may_lack_records(id) {
-                return Err(Failure::Refused(ErrorCode::OffsetNotAvailable));
+                return Err(RequestError::Refused(ErrorCode::OffsetNotAvailable));
             }
             // ListOffsets identifies the topic by name, so ignore the response if the topic was
             // recreated meanwhile.
             if let (Some(topic), Some(least)) = (before, least)
                 && it.topic_id(&of.topic) == before
             {
-                it.evidence.borrow_mut().saw_end(topic, of, least, end);
+                it.evidence.borrow_mut().check_end_offset(topic, of, least, end);
             }
             Ok(end)
         });
         if let Some(end) = told.await {
-            self.tell(format!("{of} ends at {end}"));
+            self.log_event(format!("{of} ends at {end}"));
         }
     }
 
-    pub(super) async fn latest(&mut self, of: &Partition) -> Result<i64, Failure> {
+    pub(super) async fn latest_offset(&mut self, of: &Partition) -> Result<i64, RequestError> {
         let (_, leader) = self.wire.leader(of).await?;
         let partition = ListOffsetsPartition {
             partition_index: of.index,
@@ -218,10 +217,10 @@ impl Client {
             ListOffsetsTopic { name: of.topic.as_str().into(), partitions: vec![partition] };
         let request =
             ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
-        let answer = self.wire.ask(leader, &request, 6).await?;
+        let answer = self.wire.call(leader, &request, 6).await?;
         let answer = answer.topics.first().and_then(|it| it.partitions.first());
-        let answer = answer.ok_or_else(|| Failure::Silence("empty response".into()))?;
-        accept(answer.error_code)?;
+        let answer = answer.ok_or_else(|| RequestError::Silence("empty response".into()))?;
+        check_error_code(answer.error_code)?;
         Ok(answer.offset)
     }
 }

@@ -12,17 +12,17 @@ use kafka::messages::create_topics::CreatableTopic;
 use kafka::messages::delete_topics::DeleteTopicState;
 use kafka::messages::metadata::MetadataRequestTopic;
 use kafka::messages::{CreateTopicsRequest, DeleteTopicsRequest, MetadataRequest};
-use metadata::switch::Hint;
+use metadata::switch::StoreHint;
 use metadata::{ClusterImage, Mode, Position, Uuid};
-use recovery::{Export, Options};
+use recovery::{ExportedMetadata, Options};
 use strays::{ExistingTopic, Report, RestoreOptions, Selection, StraysRequest};
 use tokio::time::{sleep, timeout};
 
 use super::Client;
-use super::switching::find_active;
-use super::wire::{Failure, SERVER_TIMEOUT_MS, accept};
+use super::switching::find_active_controller;
+use super::wire::{RequestError, SERVER_TIMEOUT_MS, check_error_code};
 use crate::cluster::{CLUSTER_ID, tool_credentials};
-use crate::judge::{deficits, now};
+use crate::judge::{health_problems, now};
 
 /// The pause before each round of checks and repairs.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -46,15 +46,15 @@ pub struct Runbook {
 }
 
 /// The error of a failed runbook step. It is logged, but does not fail the simulation run.
-type Problem = Box<dyn std::error::Error>;
+type StepError = Box<dyn std::error::Error>;
 
 /// Answers the confirmation prompt of `janus mode recover`. With `accepts_loss`, it confirms only
 /// if every broker has reported its logs and the metadata store is intact.
-struct Confirmation {
+struct RecoveryConfirmer {
     accepts_loss: bool,
 }
 
-impl recovery::Operator for Confirmation {
+impl recovery::Operator for RecoveryConfirmer {
     fn confirm(&mut self, plan: &recovery::Plan) -> bool {
         !self.accepts_loss || plan.silent_brokers.is_empty() && !plan.replaces_store
     }
@@ -62,14 +62,14 @@ impl recovery::Operator for Confirmation {
 
 impl Client {
     /// Repeats the runbook's checks and repairs until the cluster is healthy.
-    pub async fn follow(&mut self, runbook: Runbook, controllers: Vec<(i32, String)>) {
+    pub async fn follow_runbook(&mut self, runbook: Runbook, controllers: Vec<(i32, String)>) {
         let cluster = recovery::Cluster {
             cluster_id: CLUSTER_ID.into(),
             credentials: tool_credentials(),
             controllers: controllers.into_iter().collect(),
         };
         if runbook.recover_only {
-            let export = runbook.export.map(|(position, image)| Export {
+            let export = runbook.export.map(|(position, image)| ExportedMetadata {
                 name: "export".into(),
                 position,
                 image,
@@ -77,7 +77,7 @@ impl Client {
             if let Err(error) =
                 self.recover(&cluster, &Options { export, ..Options::default() }).await
             {
-                self.tell(error.to_string());
+                self.log_event(error.to_string());
             }
             return;
         }
@@ -85,23 +85,23 @@ impl Client {
         for round in 1.. {
             sleep(INTERVAL).await;
             match self.repair(&runbook, &cluster).await {
-                Ok(()) => return self.tell("the cluster is healthy"),
-                Err(problem) => self.tell(problem.to_string()),
+                Ok(()) => return self.log_event("the cluster is healthy"),
+                Err(problem) => self.log_event(problem.to_string()),
             }
             if may_be_undetected
                 && round >= ROUNDS_BEFORE_REPLACING
                 && self.metadata.awaits_recovery()
-                && let Err(problem) = self.replace_accepted_store(&cluster).await
+                && let Err(problem) = self.force_metadata_recovery(&cluster).await
             {
-                self.tell(problem.to_string());
+                self.log_event(problem.to_string());
             }
         }
     }
 
     /// Forces a metadata recovery with `janus mode recover --use controller-ID`. At feature level
     /// 1, the cluster may not notice that its metadata store was restored from a backup.
-    async fn replace_accepted_store(&self, cluster: &recovery::Cluster) -> Result<(), Problem> {
-        let mut confirmation = Confirmation { accepts_loss: false };
+    async fn force_metadata_recovery(&self, cluster: &recovery::Cluster) -> Result<(), StepError> {
+        let mut confirmation = RecoveryConfirmer { accepts_loss: false };
         match recovery::recover(cluster, &Options::default(), &mut confirmation).await {
             Err(recovery::Error::NothingLost { active, .. }) => {
                 let copy = Some(format!("controller-{active}"));
@@ -117,24 +117,24 @@ impl Client {
         &mut self,
         runbook: &Runbook,
         cluster: &recovery::Cluster,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), StepError> {
         if runbook.metadata_lost {
             self.recover(cluster, &Options::default()).await?;
             repair_voters(cluster, &self.metadata.directory_ids()).await?;
             self.repeat_deletions().await?;
         }
         active_controller(cluster).await?;
-        self.probe()
+        self.probe_metadata_propagation()
             .await
             .map_err(|error| format!("a new topic does not reach every broker: {error}"))?;
         let mut reports = BTreeMap::new();
         for broker in 1..=self.history.brokers as i32 {
-            reports.insert(broker, self.wire.ask(broker, &StraysRequest::List, 0).await?.report);
+            reports.insert(broker, self.wire.call(broker, &StraysRequest::List, 0).await?.report);
         }
         if runbook.metadata_lost {
             self.restore_topics(&reports).await?;
         }
-        self.resume_exposed_followers(&reports).await?;
+        self.resume_followers_after_data_loss(&reports).await?;
         if runbook.broker_disk_lost {
             self.elect_halted_followers(&reports).await?;
         }
@@ -161,9 +161,13 @@ impl Client {
     }
 
     /// Recovers the cluster metadata, as `janus mode recover` does.
-    async fn recover(&self, cluster: &recovery::Cluster, options: &Options) -> Result<(), Problem> {
-        match recovery::recover(cluster, options, &mut Confirmation { accepts_loss: options.accept_data_loss }).await {
-            Ok(report) => self.tell(format!(
+    async fn recover(
+        &self,
+        cluster: &recovery::Cluster,
+        options: &Options,
+    ) -> Result<(), StepError> {
+        match recovery::recover(cluster, options, &mut RecoveryConfirmer { accepts_loss: options.accept_data_loss }).await {
+            Ok(report) => self.log_event(format!(
                 "janus mode recover: {} from {}, generation {}, {} topics restored, {} partitions waiting",
                 report.result, report.from, report.generation, report.restored_topics.len(), report.waiting.len()
             )),
@@ -175,21 +179,21 @@ impl Client {
 
     /// Deletes the topics that clients had deleted, but that a recovery from outdated metadata
     /// brought back.
-    async fn repeat_deletions(&mut self) -> Result<(), Problem> {
+    async fn repeat_deletions(&mut self) -> Result<(), StepError> {
         let image = self.metadata.image();
         let Some(topic) = image.topics.values().find(|it| self.metadata.was_deleted(it.id)) else {
             return Ok(());
         };
-        self.evidence.borrow_mut().asks_to_delete(&topic.name, Some(topic.id));
+        self.evidence.borrow_mut().record_delete_request(&topic.name, Some(topic.id));
         let topics = vec![DeleteTopicState { name: None, topic_id: topic.id }];
         let request =
             DeleteTopicsRequest { topics, timeout_ms: SERVER_TIMEOUT_MS, ..Default::default() };
-        self.wire.ask_any(&request, 6).await?;
+        self.wire.call_any_broker(&request, 6).await?;
         Err(format!("the deletion of topic {} had to be repeated", topic.name).into())
     }
 
     /// Runs `janus strays restore` for topics that clients have used but the metadata lacks.
-    async fn restore_topics(&mut self, reports: &BTreeMap<i32, Report>) -> Result<(), Problem> {
+    async fn restore_topics(&mut self, reports: &BTreeMap<i32, Report>) -> Result<(), StepError> {
         let image = self.metadata.image();
         let is_missing =
             |id| !image.topic_names.contains_key(&id) && !self.metadata.was_deleted(id);
@@ -215,19 +219,19 @@ impl Client {
     /// Runs `janus strays resume` for halted followers (those that stopped replicating instead of
     /// truncating committed records), if their partition has lost more data than the durability
     /// guarantee covers.
-    async fn resume_exposed_followers(
+    async fn resume_followers_after_data_loss(
         &mut self,
         reports: &BTreeMap<i32, Report>,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), StepError> {
         let mut has_resumed = false;
         for (broker, report) in reports {
-            for &strays::Halted { topic_id, partition, last_epoch, .. } in &report.halted {
+            for &strays::HaltedFollower { topic_id, partition, last_epoch, .. } in &report.halted {
                 let log = (topic_id, partition);
-                if self.evidence.borrow().exposure.is_exposed(log)
+                if self.evidence.borrow().exposure.is_exempt(log)
                     || self.evidence.borrow().exposure.predates_loss(log, last_epoch)
                 {
                     self.wire
-                        .ask(*broker, &StraysRequest::Resume { topic_id, partition }, 0)
+                        .call(*broker, &StraysRequest::Resume { topic_id, partition }, 0)
                         .await?;
                     has_resumed = true;
                 }
@@ -241,7 +245,7 @@ impl Client {
     async fn elect_halted_followers(
         &mut self,
         reports: &BTreeMap<i32, Report>,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), StepError> {
         let halted: BTreeSet<Uuid> =
             reports.values().flat_map(|it| &it.halted).map(|it| it.topic_id).collect();
         for topic_id in halted {
@@ -261,7 +265,7 @@ impl Client {
         reports: &BTreeMap<i32, Report>,
         topic_id: Option<Uuid>,
         options: RestoreOptions,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), StepError> {
         let image = self.metadata.image();
         let topics = image.topics.values().map(|it| ExistingTopic {
             name: it.name.to_string(),
@@ -271,7 +275,7 @@ impl Client {
         let selection = Selection { topic_id, ..Selection::default() };
         let plan =
             strays::plan_restore(reports, &selection, &topics.collect::<Vec<_>>(), &options)?;
-        self.tell(format!(
+        self.log_event(format!(
             "janus strays restore {}{}",
             plan.topic,
             if options.replace { " --replace" } else { "" }
@@ -279,7 +283,7 @@ impl Client {
         self.evidence.borrow_mut().transactions.state_lost |=
             options.replace && plan.topic == "__transaction_state";
         for (broker, request) in plan.requests() {
-            if let Some(error) = self.wire.ask(*broker, request, 0).await?.error {
+            if let Some(error) = self.wire.call(*broker, request, 0).await?.error {
                 return Err(error.into());
             }
         }
@@ -291,12 +295,12 @@ impl Client {
         for topic in &self.evidence.borrow().beyond_the_model {
             image.apply(&metadata::Record::TopicRemoved(topic.as_str().into()));
         }
-        deficits(&image, self.history.brokers).into_iter().next().map_or(Ok(()), Err)
+        health_problems(&image, self.history.brokers).into_iter().next().map_or(Ok(()), Err)
     }
 
     /// Creates a topic to verify that all brokers receive metadata: a restored metadata store can
     /// look healthy although no broker follows it.
-    async fn probe(&mut self) -> Result<(), Failure> {
+    async fn probe_metadata_propagation(&mut self) -> Result<(), RequestError> {
         let name = format!("probe-{}", now());
         let topic = CreatableTopic {
             name: name.as_str().into(),
@@ -309,8 +313,8 @@ impl Client {
             timeout_ms: SERVER_TIMEOUT_MS,
             validate_only: false,
         };
-        let response = self.wire.ask_any(&request, 5).await?;
-        accept(response.topics.first().map_or(-1, |it| it.error_code))?;
+        let response = self.wire.call_any_broker(&request, 5).await?;
+        check_error_code(response.topics.first().map_or(-1, |it| it.error_code))?;
         sleep(super::PAUSE).await;
         let topic = MetadataRequestTopic { name: Some(name.into()), ..Default::default() };
         let request = MetadataRequest {
@@ -319,8 +323,8 @@ impl Client {
             ..Default::default()
         };
         for broker in 1..=self.history.brokers as i32 {
-            let response = self.wire.ask(broker, &request, 12).await?;
-            accept(response.topics.first().map_or(-1, |it| it.error_code))?;
+            let response = self.wire.call(broker, &request, 12).await?;
+            check_error_code(response.topics.first().map_or(-1, |it| it.error_code))?;
         }
         Ok(())
     }
@@ -331,7 +335,7 @@ impl Client {
 async fn repair_voters(
     cluster: &recovery::Cluster,
     directory_ids: &BTreeMap<i32, Uuid>,
-) -> Result<(), Problem> {
+) -> Result<(), StepError> {
     let (mut active, hint) = active_controller(cluster).await?;
     if hint.home.mode() != Mode::Raft {
         return Ok(());
@@ -355,7 +359,7 @@ async fn repair_voters(
 
 async fn active_controller(
     cluster: &recovery::Cluster,
-) -> Result<(ControllerClient, Hint), Problem> {
+) -> Result<(ControllerClient, StoreHint), StepError> {
     let endpoints: Vec<String> = cluster.controllers.values().cloned().collect();
-    Ok(find_active(&endpoints).await.ok_or("no controller is active")?)
+    Ok(find_active_controller(&endpoints).await.ok_or("no controller is active")?)
 }

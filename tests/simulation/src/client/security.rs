@@ -15,7 +15,7 @@ use kafka::messages::{
 use metadata::features::{JANUS_VERSION, SECURITY};
 use tokio::time::sleep;
 
-use super::wire::{Failure, accept, first};
+use super::wire::{RequestError, check_error_code, first_entry};
 use super::{Client, PAUSE};
 use crate::judge::{Access, now};
 
@@ -31,7 +31,7 @@ impl Client {
     /// is too low for these, the client tries only once, and `cluster::levels` verifies that
     /// nothing was stored.
     pub(super) async fn change_access(&mut self, user: &str, access: Access) {
-        self.enable(JANUS_VERSION, SECURITY).await;
+        self.enable_feature(JANUS_VERSION, SECURITY).await;
         let (since, action) = (now(), format!("change the access of {user} to {access:?}"));
         // Verify a revocation only if the preceding grant succeeded on its first attempt: a
         // timed-out grant request could still be applied after the revocation.
@@ -46,12 +46,13 @@ impl Client {
             ];
             let Some(failure) = results.into_iter().find_map(Result::err) else {
                 if is_final {
-                    self.evidence.borrow_mut().changed_access(user, access, attempts);
+                    self.evidence.borrow_mut().record_access_change(user, access, attempts);
                 }
-                return self.tell(format!("{action}: done"));
+                return self.log_event(format!("{action}: done"));
             };
-            self.tell(format!("cannot {action} yet: {failure}"));
-            if self.level(JANUS_VERSION) < SECURITY || self.gives_up(since, &action, user, &failure)
+            self.log_event(format!("cannot {action} yet: {failure}"));
+            if self.feature_level(JANUS_VERSION) < SECURITY
+                || self.check_retry_deadline(since, &action, user, &failure)
             {
                 return;
             }
@@ -59,7 +60,7 @@ impl Client {
         }
     }
 
-    async fn change_acl(&mut self, user: &str, access: Access) -> Result<(), Failure> {
+    async fn change_acl(&mut self, user: &str, access: Access) -> Result<(), RequestError> {
         let principal = format!("User:{user}").into();
         if access == Access::Revoked {
             let filter = DeleteAclsFilter {
@@ -72,10 +73,10 @@ impl Client {
                 permission_type: ANY,
             };
             let response =
-                self.wire.ask_any(&DeleteAclsRequest { filters: vec![filter] }, 3).await?;
-            let result = first(response.filter_results)?;
-            accept(result.error_code)?;
-            return result.matching_acls.iter().try_for_each(|it| accept(it.error_code));
+                self.wire.call_any_broker(&DeleteAclsRequest { filters: vec![filter] }, 3).await?;
+            let result = first_entry(response.filter_results)?;
+            check_error_code(result.error_code)?;
+            return result.matching_acls.iter().try_for_each(|it| check_error_code(it.error_code));
         }
         let creation = AclCreation {
             resource_type: TOPIC,
@@ -87,11 +88,11 @@ impl Client {
             permission_type: ALLOW,
         };
         let response =
-            self.wire.ask_any(&CreateAclsRequest { creations: vec![creation] }, 3).await?;
-        accept(first(response.results)?.error_code)
+            self.wire.call_any_broker(&CreateAclsRequest { creations: vec![creation] }, 3).await?;
+        check_error_code(first_entry(response.results)?.error_code)
     }
 
-    async fn change_credential(&mut self, user: &str, access: Access) -> Result<(), Failure> {
+    async fn change_credential(&mut self, user: &str, access: Access) -> Result<(), RequestError> {
         let mut request = AlterUserScramCredentialsRequest::default();
         let (name, mechanism) = (user.into(), SCRAM_SHA_256);
         match access {
@@ -104,13 +105,15 @@ impl Client {
                 salted_password: Bytes::from_static(&[2; 32]),
             }),
         }
-        match accept(first(self.wire.ask_any(&request, 0).await?.results)?.error_code) {
-            Err(Failure::Refused(ErrorCode::ResourceNotFound)) => Ok(()),
+        match check_error_code(
+            first_entry(self.wire.call_any_broker(&request, 0).await?.results)?.error_code,
+        ) {
+            Err(RequestError::Refused(ErrorCode::ResourceNotFound)) => Ok(()),
             result => result,
         }
     }
 
-    async fn change_quota(&mut self, user: &str, access: Access) -> Result<(), Failure> {
+    async fn change_quota(&mut self, user: &str, access: Access) -> Result<(), RequestError> {
         let entity =
             vec![EntityData { entity_type: "user".into(), entity_name: Some(user.into()) }];
         let ops = vec![OpData {
@@ -122,6 +125,8 @@ impl Client {
             entries: vec![EntryData { entity, ops }],
             validate_only: false,
         };
-        accept(first(self.wire.ask_any(&request, 1).await?.entries)?.error_code)
+        check_error_code(
+            first_entry(self.wire.call_any_broker(&request, 1).await?.entries)?.error_code,
+        )
     }
 }

@@ -9,10 +9,10 @@ use kafka::messages::{AlterReplicaLogDirsRequest, ElectLeadersRequest};
 use lab_history::Outcome;
 use tokio::time::sleep;
 
-use super::wire::{Failure, SERVER_TIMEOUT_MS, accept, first};
-use super::{Client, did_nothing};
+use super::wire::{RequestError, SERVER_TIMEOUT_MS, check_error_code, first_entry};
+use super::{Client, had_no_side_effects};
 use crate::cluster::log_dir_of;
-use crate::history::{Partition, Producer, Stream};
+use crate::history::{ContinuousProducer, Partition, ProducerKind};
 use crate::judge::{Record, now};
 use crate::kernel::{MILLISECOND, Random, Time};
 
@@ -25,7 +25,7 @@ const FAILOVER_PROTECTION: Time = 10_000 * MILLISECOND;
 const UNCLEAN: i8 = 1;
 
 impl Client {
-    pub(super) async fn stream(&mut self, stream: &Stream) {
+    pub(super) async fn produce_stream(&mut self, stream: &ContinuousProducer) {
         let mut random = Random::new(self.history.seed ^ u64::from(self.number) << 32);
         for count in 0.. {
             let (ended, has_failed) = {
@@ -39,9 +39,9 @@ impl Client {
             let key = (stream.keys > 0).then(|| random.below(stream.keys.into()) as u32);
             match key {
                 _ if stream.in_flight > 1 => {
-                    self.pipeline(stream, pause, random.below(2) == 0).await
+                    self.produce_pipelined(stream, pause, random.below(2) == 0).await
                 }
-                Some(key) if random.below(4) == 0 => self.erase(&stream.to, key).await,
+                Some(key) if random.below(4) == 0 => self.produce_tombstone(&stream.to, key).await,
                 _ => {
                     let (records, bytes) = (random.between((1, 3)), random.between((10, 100)));
                     self.produce(&stream.to, records as u32, bytes as u32, key).await;
@@ -57,10 +57,15 @@ impl Client {
     ///
     /// After a failover, the remaining batches go to the new leader. With `loses_first`, the
     /// connection to the first leader hangs, so that only a new leader receives anything.
-    async fn pipeline(&mut self, stream: &Stream, pause: Duration, loses_first: bool) {
+    async fn produce_pipelined(
+        &mut self,
+        stream: &ContinuousProducer,
+        pause: Duration,
+        loses_first: bool,
+    ) {
         let to = &stream.to;
-        (self.producer, self.session) = (Producer::Idempotent, None);
-        self.wire.forget(&to.topic);
+        (self.producer, self.session) = (ProducerKind::Idempotent, None);
+        self.wire.invalidate_metadata(&to.topic);
         let Ok((topic, mut leader)) = self.wire.leader(to).await else { return };
         if self.session().await.is_err() || self.evidence.borrow().unverified_disk {
             return;
@@ -85,25 +90,31 @@ impl Client {
             if loses_first && !has_moved {
                 return;
             }
-            let number = self.evidence.borrow_mut().next_number();
+            let number = self.evidence.borrow_mut().next_record_number();
             let records = [Record { number, key: None, tombstone: false }];
-            let sent = self.send_sequence(topic, leader, to, &records, 50, Some(sequence)).await;
+            let sent = self.send_batch(topic, leader, to, &records, 50, Some(sequence)).await;
             let outcome = if sent.is_ok() { Outcome::Ok } else { Outcome::Info };
             let offset = sent.as_ref().ok().copied();
-            self.evidence.borrow_mut().sent(self.number, (topic, to), &records, outcome, offset);
+            self.evidence.borrow_mut().record_produce(
+                self.number,
+                (topic, to),
+                &records,
+                outcome,
+                offset,
+            );
             match (sent, rejected) {
                 _ if has_moved && now() > started + FAILOVER_PROTECTION => return,
                 (Ok(offset), Some(earlier))
-                    if !self.evidence.borrow().exposure.was_exposed(place) =>
+                    if !self.evidence.borrow().exposure.was_exempt(place) =>
                 {
                     let what = format!(
                         "broker {leader} appended sequence {sequence} of a new producer at {offset} of \
                          {to}, although sequence {earlier} was not stored"
                     );
-                    self.evidence.borrow_mut().object("overtaken", to, what);
+                    self.evidence.borrow_mut().report_violation("overtaken", to, what);
                 }
-                (Err(Failure::Silence(_)), _) => return,
-                (Err(failure), None) if did_nothing(&failure) => rejected = Some(sequence),
+                (Err(RequestError::Silence(_)), _) => return,
+                (Err(failure), None) if had_no_side_effects(&failure) => rejected = Some(sequence),
                 _ => {}
             }
             sleep(pause).await;
@@ -111,20 +122,22 @@ impl Client {
     }
 
     fn actual_leader(&self, of: &Partition) -> Option<i32> {
-        self.metadata.with(|image| image.partition(&of.topic.as_str().into(), of.index)?.leader)
+        self.metadata
+            .with_image(|image| image.partition(&of.topic.as_str().into(), of.index)?.leader)
     }
 
-    pub(super) async fn relocate(&mut self, of: &Partition, broker: i32, directory: usize) {
+    pub(super) async fn move_to_log_dir(&mut self, of: &Partition, broker: i32, directory: usize) {
         let topic =
             AlterReplicaLogDirTopic { name: of.topic.as_str().into(), partitions: vec![of.index] };
         let path = log_dir_of(broker, directory).into();
         let request = AlterReplicaLogDirsRequest {
             dirs: vec![AlterReplicaLogDir { path, topics: vec![topic] }],
         };
-        let response = self.wire.ask(broker, &request, 2).await;
-        let result =
-            response.and_then(|it| accept(first(first(it.results)?.partitions)?.error_code));
-        self.report(
+        let response = self.wire.call(broker, &request, 2).await;
+        let result = response.and_then(|it| {
+            check_error_code(first_entry(first_entry(it.results)?.partitions)?.error_code)
+        });
+        self.log_result(
             "relocate",
             format!("move {of} on broker {broker} to directory {directory}"),
             result,
@@ -138,21 +151,24 @@ impl Client {
             topic_partitions: Some(vec![topic]),
             timeout_ms: SERVER_TIMEOUT_MS,
         };
-        let result = self.wire.ask_any(&request, 2).await.and_then(|response| {
-            accept(first(first(response.replica_election_results)?.partition_result)?.error_code)
+        let result = self.wire.call_any_broker(&request, 2).await.and_then(|response| {
+            check_error_code(
+                first_entry(first_entry(response.replica_election_results)?.partition_result)?
+                    .error_code,
+            )
         });
-        if !matches!(result, Err(Failure::Refused(ErrorCode::ElectionNotNeeded))) {
-            self.report("elect-unclean", format!("elect a leader of {of} uncleanly"), result);
+        if !matches!(result, Err(RequestError::Refused(ErrorCode::ElectionNotNeeded))) {
+            self.log_result("elect-unclean", format!("elect a leader of {of} uncleanly"), result);
         }
     }
 
-    fn report(&self, kind: &str, request: String, result: Result<(), Failure>) {
+    fn log_result(&self, kind: &str, request: String, result: Result<(), RequestError>) {
         match result {
             Ok(()) => {
                 self.evidence.borrow_mut().reached.add(kind);
-                self.tell(format!("accepted: {request}"));
+                self.log_event(format!("accepted: {request}"));
             }
-            Err(failure) => self.tell(format!("cannot {request}: {failure}")),
+            Err(failure) => self.log_event(format!("cannot {request}: {failure}")),
         }
     }
 }

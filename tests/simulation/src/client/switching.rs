@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use grpc::client::{ControllerClient, connect};
 use grpc::{ChangeModeRequest, DescribeModeReply, DescribeModeRequest};
-use metadata::switch::Hint;
+use metadata::switch::StoreHint;
 use metadata::{Mode, Store};
 use tokio::time::sleep;
 use tonic::Request;
@@ -31,22 +31,23 @@ const TARGET_ELECTION_MAX: Time = 4 * SECOND;
 impl Client {
     /// Switches the cluster between ZooKeeper and raft mode. Returns once the mode has changed,
     /// even if another client requested the switch.
-    pub(super) async fn switch(&mut self) {
+    pub(super) async fn switch_mode(&mut self) {
         let Some((mut ensemble, controllers)) = self.other_mode.clone() else {
-            return self.tell("memory mode cannot be switched");
+            return self.log_event("memory mode cannot be switched");
         };
         let (since, mut left, mut told) = (now(), None, String::new());
         let extra_time = if has_slow_ensemble(self.history.seed) { SLOW_TARGET_CHECKS } else { 0 };
         let mut leaderless_since = None;
         loop {
-            let problem = match find_active(&controllers).await {
+            let problem = match find_active_controller(&controllers).await {
                 None => "no controller is active".to_owned(),
                 Some((client, hint)) => {
                     let left = *left.get_or_insert(hint.generation);
                     if hint.generation > left {
                         let (mode, generation) = (hint.home.mode(), hint.generation);
-                        return self
-                            .tell(format!("the mode is {mode} now, in generation {generation}"));
+                        return self.log_event(format!(
+                            "the mode is {mode} now, in generation {generation}"
+                        ));
                     }
                     match hint.target {
                         Some(_) if self.evidence.borrow().store_tampered => {
@@ -54,7 +55,7 @@ impl Client {
                             blocked.unwrap_or("in progress".into())
                         }
                         Some(_) => "in progress".to_owned(),
-                        None => match ask(client, &hint.home, &ensemble).await {
+                        None => match request_switch(client, &hint.home, &ensemble).await {
                             Ok(()) => "requested".to_owned(),
                             Err(problem) => problem,
                         },
@@ -65,28 +66,30 @@ impl Client {
                 ensemble.push_str(NEW_CHROOT);
             }
             if problem != told {
-                self.tell(format!("mode switch: {problem}"));
+                self.log_event(format!("mode switch: {problem}"));
                 told = problem;
             }
             if self.evidence.borrow().is_overdue_by(since, extra_time) {
                 let what =
                     format!("the mode switch is incomplete long after the last fault: {told}");
-                return self.evidence.borrow_mut().object("switch", "", what);
+                return self.evidence.borrow_mut().report_violation("switch", "", what);
             }
             sleep(PAUSE).await;
         }
     }
 }
 
-/// Finds the active controller, and its [`Hint`] of which metadata store is in use. If several
+/// Finds the active controller, and its [`StoreHint`] of which metadata store is in use. If several
 /// claim to be active, picks the one with the highest generation (a counter of mode switches and
 /// recoveries).
-pub(super) async fn find_active(controllers: &[String]) -> Option<(ControllerClient, Hint)> {
+pub(super) async fn find_active_controller(
+    controllers: &[String],
+) -> Option<(ControllerClient, StoreHint)> {
     let answers = join_all(controllers.iter().map(|endpoint| describe(endpoint))).await;
     let active = answers.into_iter().flatten().filter(|(_, reply)| reply.active);
     let active = active
         .filter_map(|(client, reply)| Some((client, serde_json::from_str(&reply.hint).ok()?)));
-    active.max_by_key(|(_, hint): &(_, Hint)| hint.generation)
+    active.max_by_key(|(_, hint): &(_, StoreHint)| hint.generation)
 }
 
 async fn describe(endpoint: &str) -> Option<(ControllerClient, DescribeModeReply)> {
@@ -121,7 +124,11 @@ async fn abort_if_blocked(
 }
 
 /// Asks the active controller to start a mode switch. The error is the reason why it cannot.
-async fn ask(mut client: ControllerClient, home: &Store, ensemble: &str) -> Result<(), String> {
+async fn request_switch(
+    mut client: ControllerClient,
+    home: &Store,
+    ensemble: &str,
+) -> Result<(), String> {
     let other = match home.mode() {
         Mode::Raft => Mode::ZooKeeper,
         Mode::ZooKeeper => Mode::Raft,

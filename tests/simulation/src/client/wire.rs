@@ -21,16 +21,15 @@ const ABANDONED_MAX: usize = 4;
 /// The server-side timeout set in requests.
 pub const SERVER_TIMEOUT_MS: i32 = 3000;
 
-/// Why a request failed.
 #[derive(Clone, Debug)]
-pub enum Failure {
+pub enum RequestError {
     /// The broker returned an error code.
     Refused(ErrorCode),
     /// No response arrived. The request may still have been applied.
     Silence(String),
 }
 
-impl Failure {
+impl RequestError {
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
             Self::Refused(code) => Some(*code),
@@ -39,7 +38,7 @@ impl Failure {
     }
 }
 
-impl std::fmt::Display for Failure {
+impl std::fmt::Display for RequestError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Refused(code) => f.write_str(code.name()),
@@ -48,22 +47,22 @@ impl std::fmt::Display for Failure {
     }
 }
 
-impl std::error::Error for Failure {}
+impl std::error::Error for RequestError {}
 
 /// Converts a response's error code into a result.
-pub fn accept(code: i16) -> Result<(), Failure> {
+pub fn check_error_code(code: i16) -> Result<(), RequestError> {
     match ErrorCode::from(code) {
         ErrorCode::None => Ok(()),
-        code => Err(Failure::Refused(code)),
+        code => Err(RequestError::Refused(code)),
     }
 }
 
 /// Returns the first entry of a list in a response, or an error if the list is empty.
-pub fn first<T>(entries: impl IntoIterator<Item = T>) -> Result<T, Failure> {
-    entries.into_iter().next().ok_or_else(|| Failure::Silence("empty response".into()))
+pub fn first_entry<T>(entries: impl IntoIterator<Item = T>) -> Result<T, RequestError> {
+    entries.into_iter().next().ok_or_else(|| RequestError::Silence("empty response".into()))
 }
 
-pub struct Wire {
+pub struct NetworkClient {
     /// Overrides the default request timeout. After a request times out, its connection stays open
     /// for a while, as it would behind a proxy, so that the broker still completes the request.
     pub timeout: Option<Duration>,
@@ -71,20 +70,20 @@ pub struct Wire {
     /// The broker addresses, indexed by broker id minus 1.
     addresses: Vec<String>,
     connections: BTreeMap<i32, TcpStream>,
-    topics: BTreeMap<String, Topic>,
+    topics: BTreeMap<String, TopicMetadata>,
     coordinators: BTreeMap<String, i32>,
     /// The broker used for requests that any broker can handle.
     favourite: i32,
     correlation_id: i32,
 }
 
-struct Topic {
+struct TopicMetadata {
     id: Uuid,
     /// The leader's broker id by partition index; negative if the partition has no leader.
     leaders: BTreeMap<i32, i32>,
 }
 
-impl Wire {
+impl NetworkClient {
     pub fn new(addresses: Vec<String>) -> Self {
         Self {
             timeout: None,
@@ -99,13 +98,13 @@ impl Wire {
     }
 
     /// Sends a request to the given broker.
-    pub async fn ask<R: Request>(
+    pub async fn call<R: Request>(
         &mut self,
         broker: i32,
         request: &R,
         version: i16,
-    ) -> Result<R::Response, Failure> {
-        first(self.pipeline(broker, std::slice::from_ref(request), version).await?)
+    ) -> Result<R::Response, RequestError> {
+        first_entry(self.pipeline(broker, std::slice::from_ref(request), version).await?)
     }
 
     /// Sends all requests before it reads the first response.
@@ -114,7 +113,7 @@ impl Wire {
         broker: i32,
         requests: &[R],
         version: i16,
-    ) -> Result<Vec<R::Response>, Failure> {
+    ) -> Result<Vec<R::Response>, RequestError> {
         let first_id = self.correlation_id + 1;
         self.correlation_id += requests.len() as i32;
         // Take the connection out of the pool, so that an error drops it. Otherwise a late response
@@ -131,35 +130,35 @@ impl Wire {
         let Ok(result) = timeout(self.timeout.unwrap_or(ANSWER), exchanged).await else {
             self.abandoned.extend(connection.filter(|_| self.timeout.is_some()));
             self.abandoned.drain(..self.abandoned.len().saturating_sub(ABANDONED_MAX));
-            return Err(Failure::Silence("timed out".into()));
+            return Err(RequestError::Silence("timed out".into()));
         };
-        let responses = result.map_err(|error| Failure::Silence(error.to_string()))?;
+        let responses = result.map_err(|error| RequestError::Silence(error.to_string()))?;
         self.connections.extend(connection.map(|it| (broker, it)));
         Ok(responses)
     }
 
     /// Sends a request to the coordinator of a group, which is looked up again after any error.
-    pub async fn ask_coordinator<R: Request>(
+    pub async fn call_coordinator<R: Request>(
         &mut self,
         group: &str,
         request: &R,
         version: i16,
         code: fn(&R::Response) -> i16,
-    ) -> Result<R::Response, Failure> {
+    ) -> Result<R::Response, RequestError> {
         let coordinator = self.coordinator(group).await?;
-        let response = self.ask(coordinator, request, version).await;
+        let response = self.call(coordinator, request, version).await;
         response
-            .and_then(|it| accept(code(&it)).map(|()| it))
+            .and_then(|it| check_error_code(code(&it)).map(|()| it))
             .inspect_err(|_| self.forget_coordinator(group))
     }
 
     /// Sends a request to any broker. If it does not respond, the next request goes to another one.
-    pub async fn ask_any<R: Request>(
+    pub async fn call_any_broker<R: Request>(
         &mut self,
         request: &R,
         version: i16,
-    ) -> Result<R::Response, Failure> {
-        let answer = self.ask(self.favourite, request, version).await;
+    ) -> Result<R::Response, RequestError> {
+        let answer = self.call(self.favourite, request, version).await;
         if answer.is_err() {
             self.try_next_broker();
         }
@@ -171,55 +170,55 @@ impl Wire {
     }
 
     /// The topic id and leader of a partition, according to this client's metadata cache.
-    pub async fn leader(&mut self, of: &Partition) -> Result<(Uuid, i32), Failure> {
+    pub async fn leader(&mut self, of: &Partition) -> Result<(Uuid, i32), RequestError> {
         if !self.topics.contains_key(&of.topic) {
-            self.learn(&of.topic).await?;
+            self.refresh_metadata(&of.topic).await?;
         }
         let topic = &self.topics[&of.topic];
         match topic.leaders.get(&of.index) {
             Some(leader) if *leader > 0 => Ok((topic.id, *leader)),
             _ => {
                 self.topics.remove(&of.topic);
-                Err(Failure::Refused(ErrorCode::LeaderNotAvailable))
+                Err(RequestError::Refused(ErrorCode::LeaderNotAvailable))
             }
         }
     }
 
-    async fn learn(&mut self, name: &str) -> Result<(), Failure> {
+    async fn refresh_metadata(&mut self, name: &str) -> Result<(), RequestError> {
         let topic = MetadataRequestTopic { name: Some(name.into()), ..Default::default() };
         let request = MetadataRequest {
             topics: Some(vec![topic]),
             allow_auto_topic_creation: false,
             ..Default::default()
         };
-        let answer = self.ask_any(&request, 12).await?;
+        let answer = self.call_any_broker(&request, 12).await?;
         let Some(topic) = answer.topics.first() else {
-            return Err(Failure::Silence("the response lacks the topic".into()));
+            return Err(RequestError::Silence("the response lacks the topic".into()));
         };
-        if let Err(refused) = accept(topic.error_code) {
+        if let Err(refused) = check_error_code(topic.error_code) {
             // Ask another broker next time, as it may have newer metadata.
             self.try_next_broker();
             return Err(refused);
         }
         let leaders = topic.partitions.iter().map(|it| (it.partition_index, it.leader_id));
-        let topic = Topic { id: topic.topic_id, leaders: leaders.collect() };
+        let topic = TopicMetadata { id: topic.topic_id, leaders: leaders.collect() };
         self.topics.insert(name.to_owned(), topic);
         Ok(())
     }
 
     /// Drops a topic's stale metadata from the cache.
-    pub fn forget(&mut self, topic: &str) {
+    pub fn invalidate_metadata(&mut self, topic: &str) {
         self.topics.remove(topic);
     }
 
     /// The coordinator of a group, according to this client's cache.
-    pub async fn coordinator(&mut self, group: &str) -> Result<i32, Failure> {
+    pub async fn coordinator(&mut self, group: &str) -> Result<i32, RequestError> {
         if let Some(known) = self.coordinators.get(group) {
             return Ok(*known);
         }
         let request = FindCoordinatorRequest { key: group.into(), ..Default::default() };
-        let answer = self.ask_any(&request, 3).await?;
-        accept(answer.error_code).inspect_err(|_| self.try_next_broker())?;
+        let answer = self.call_any_broker(&request, 3).await?;
+        check_error_code(answer.error_code).inspect_err(|_| self.try_next_broker())?;
         self.coordinators.insert(group.to_owned(), answer.node_id);
         Ok(answer.node_id)
     }

@@ -11,9 +11,9 @@ use lab_history::Outcome;
 use metadata::{ConfigResource, Uuid};
 use records::BatchBuilder;
 
-use super::wire::{Failure, SERVER_TIMEOUT_MS, accept};
-use super::{Client, did_nothing, is_cut_off};
-use crate::history::{Partition, Producer};
+use super::wire::{RequestError, SERVER_TIMEOUT_MS, check_error_code};
+use super::{Client, had_no_side_effects, is_partitioned};
+use crate::history::{Partition, ProducerKind};
 use crate::judge::{Record, find_unsynced, now, syncs_every_record};
 use crate::kernel::{MILLISECOND, SECOND, Time};
 use crate::system_calls::kernel;
@@ -27,7 +27,7 @@ const DELIVERY_TIMEOUT: Time = 5 * SECOND;
 
 /// The state of an idempotent producer.
 #[derive(Clone, Debug, Default)]
-pub struct Session {
+pub struct ProducerSession {
     id: i64,
     epoch: i16,
     /// The next sequence number, by topic id and partition. All lower sequence numbers are
@@ -43,14 +43,17 @@ impl Client {
         bytes: u32,
         key: Option<u32>,
     ) {
-        let next =
-            |_| Record { number: self.evidence.borrow_mut().next_number(), key, tombstone: false };
+        let next = |_| Record {
+            number: self.evidence.borrow_mut().next_record_number(),
+            key,
+            tombstone: false,
+        };
         let records: Vec<Record> = (0..records).map(next).collect();
         self.write(to, &records, bytes as usize).await;
     }
 
-    pub(super) async fn erase(&mut self, to: &Partition, key: u32) {
-        let number = self.evidence.borrow_mut().next_number();
+    pub(super) async fn produce_tombstone(&mut self, to: &Partition, key: u32) {
+        let number = self.evidence.borrow_mut().next_record_number();
         self.write(to, &[Record { number, key: Some(key), tombstone: true }], 0).await;
     }
 
@@ -60,7 +63,7 @@ impl Client {
             [first, .., last] => format!("records {} to {}", first.number, last.number),
             [] => return,
         };
-        let wish = match records {
+        let action = match records {
             [Record { tombstone: true, key: Some(key), .. }] => {
                 format!("erase key {key} in {to} ({numbers})")
             }
@@ -70,13 +73,15 @@ impl Client {
         let mut doubtful = None;
         let started = now();
         let written = self
-            .insist(&wish, &to.topic, async |it: &mut Self| {
+            .with_retries(&action, &to.topic, async |it: &mut Self| {
                 let (topic, leader) = it.wire.leader(to).await?;
                 if it.evidence.borrow().unverified_disk {
-                    return Err(Failure::Silence("producers are paused for the runbook".into()));
+                    return Err(RequestError::Silence(
+                        "producers are paused for the runbook".into(),
+                    ));
                 }
                 if let Some(other) = doubtful.take_if(|doubtful| *doubtful != topic) {
-                    it.evidence.borrow_mut().sent(
+                    it.evidence.borrow_mut().record_produce(
                         it.number,
                         (other, to),
                         records,
@@ -85,33 +90,33 @@ impl Client {
                     );
                 }
                 let sent = now();
-                let outcome = it.send_sequence(topic, leader, to, records, bytes, None).await;
+                let outcome = it.send_batch(topic, leader, to, records, bytes, None).await;
                 if outcome.is_ok() {
                     it.check_synced(leader, topic, to, records[0].number);
                 }
                 match outcome {
-                    Ok(_) if it.producer == Producer::Hasty => {
-                        it.check_leads(leader, topic, to, sent)
+                    Ok(_) if it.producer == ProducerKind::Hasty => {
+                        it.check_was_leader(leader, topic, to, sent)
                     }
-                    Ok(_) => it.check_in_sync(leader, topic, to, sent),
+                    Ok(_) => it.check_min_isr(leader, topic, to, sent),
                     Err(_) => {}
                 }
                 match outcome {
                     // Treat a persistent NOT_LEADER_OR_FOLLOWER after data loss as a sequence
                     // error: a newly elected leader returns this code for a sequence gap.
-                    Err(failure @ Failure::Refused(ErrorCode::NotLeaderOrFollower))
+                    Err(failure @ RequestError::Refused(ErrorCode::NotLeaderOrFollower))
                         if now() > started + DELIVERY_TIMEOUT
-                            && it.evidence.borrow().exposure.was_exposed((topic, to.index))
+                            && it.evidence.borrow().exposure.was_exempt((topic, to.index))
                             && it.session.is_some() =>
                     {
                         it.session = None;
                         Ok((topic, Err(failure)))
                     }
-                    Err(failure) if did_nothing(&failure) => Err(failure),
+                    Err(failure) if had_no_side_effects(&failure) => Err(failure),
                     // The partition has lost earlier batches of this producer, so get a new
                     // producer id.
-                    Err(failure @ Failure::Refused(ErrorCode::OutOfOrderSequenceNumber))
-                        if it.evidence.borrow().exposure.was_exposed((topic, to.index)) =>
+                    Err(failure @ RequestError::Refused(ErrorCode::OutOfOrderSequenceNumber))
+                        if it.evidence.borrow().exposure.was_exempt((topic, to.index)) =>
                     {
                         it.session = None;
                         Ok((topic, Err(failure)))
@@ -120,15 +125,15 @@ impl Client {
                     // be stored twice.
                     Err(failure) if it.history.has_expirations() => {
                         it.session = None;
-                        it.wire.forget(&to.topic);
+                        it.wire.invalidate_metadata(&to.topic);
                         Ok((topic, Err(failure)))
                     }
-                    Err(failure) if it.producer == Producer::Idempotent => {
+                    Err(failure) if it.producer == ProducerKind::Idempotent => {
                         doubtful = Some(topic);
                         Err(failure)
                     }
                     Err(failure) => {
-                        it.wire.forget(&to.topic);
+                        it.wire.invalidate_metadata(&to.topic);
                         Ok((topic, Err(failure)))
                     }
                     Ok(offset) => Ok((topic, Ok(offset))),
@@ -136,7 +141,7 @@ impl Client {
             })
             .await;
         let (topic, outcome, offset, said) = match written {
-            Some((topic, Ok(offset))) if self.producer == Producer::Hasty => {
+            Some((topic, Ok(offset))) if self.producer == ProducerKind::Hasty => {
                 (topic, Outcome::Info, None, format!("acknowledged with acks=1 at {offset}"))
             }
             Some((topic, Ok(offset))) => {
@@ -153,26 +158,33 @@ impl Client {
                 (topic, Outcome::Info, None, "abandoned".into())
             }
         };
-        self.tell(format!("{wish}: {said}"));
-        self.evidence.borrow_mut().sent(self.number, (topic, to), records, outcome, offset);
+        self.log_event(format!("{action}: {said}"));
+        self.evidence.borrow_mut().record_produce(
+            self.number,
+            (topic, to),
+            records,
+            outcome,
+            offset,
+        );
     }
 
     /// Checks that the ISR met `min.insync.replicas` for a successful acks=all request that was
     /// sent at `sent`.
-    fn check_in_sync(&self, broker: i32, topic: Uuid, to: &Partition, sent: Time) {
+    fn check_min_isr(&self, broker: i32, topic: Uuid, to: &Partition, sent: Time) {
         let wanted = self.history.topic(&to.topic).and_then(|it| it.setting("min.insync.replicas"));
         // Skip a leader that is fenced or affected by a network partition: it may keep using its
         // last known ISR while those followers fetch from it. Checking for fencing is not enough,
         // because a partitioned broker stays unfenced for a session timeout after each controller
         // election.
-        let in_touch = self.metadata.with(|image| image.is_active(broker)) && !is_cut_off(broker);
-        let alone_since = self.metadata.alone_since(topic, to.index).filter(|_| in_touch);
+        let in_touch =
+            self.metadata.with_image(|image| image.is_active(broker)) && !is_partitioned(broker);
+        let alone_since = self.metadata.leader_only_isr_since(topic, to.index).filter(|_| in_touch);
         if wanted != Some("1") && alone_since.is_some_and(|since| sent > since + OLD_NEWS_MAX) {
             let what = format!(
                 "client {} got an acknowledgement for {to}, whose ISR is below min.insync.replicas",
                 self.number
             );
-            self.evidence.borrow_mut().object("unsafe", to, what);
+            self.evidence.borrow_mut().report_violation("unsafe", to, what);
         }
     }
 
@@ -183,7 +195,7 @@ impl Client {
         // its configuration.
         let resource = ConfigResource::Topic(to.topic.as_str().into());
         let has_lost_config = self.evidence.borrow().metadata_lost
-            && self.metadata.with(|image| {
+            && self.metadata.with_image(|image| {
                 image.configs.get(&resource).is_none_or(|it| !it.contains_key("flush.messages"))
             });
         if has_lost_config || !syncs_every_record(&self.history, &to.topic) {
@@ -192,8 +204,8 @@ impl Client {
         let mut brokers = vec![leader];
         // With acks=all, also check the followers in the ISR. Skip this while the metadata awaits
         // recovery, because its ISR may be outdated.
-        if self.producer != Producer::Hasty && !self.metadata.awaits_recovery() {
-            self.metadata.with(|image| {
+        if self.producer != ProducerKind::Hasty && !self.metadata.awaits_recovery() {
+            self.metadata.with_image(|image| {
                 let partition =
                     image.topic_names.get(&topic).and_then(|it| image.partition(it, to.index));
                 brokers.extend(partition.iter().flat_map(|it| it.isr.iter()));
@@ -204,17 +216,19 @@ impl Client {
             let what = format!(
                 "record {number} of {to} was acknowledged before broker {broker} had synced it"
             );
-            self.evidence.borrow_mut().object("unsynced", to, what);
+            self.evidence.borrow_mut().report_violation("unsynced", to, what);
         }
     }
 
     /// Checks an acknowledged acks=1 request: `broker` must not have lost leadership long before
     /// the request's send time, `sent`.
-    fn check_leads(&self, broker: i32, topic: Uuid, to: &Partition, sent: Time) {
-        let Some((leader, since)) = self.metadata.leading(topic, to.index) else { return };
+    fn check_was_leader(&self, broker: i32, topic: Uuid, to: &Partition, sent: Time) {
+        let Some((leader, since)) = self.metadata.leader_and_election_time(topic, to.index) else {
+            return;
+        };
         // Skip the check if no other broker can have taken over: the partition is deleted, or is
         // leaderless with no other eligible replica.
-        let has_successor = self.metadata.with(|image| {
+        let has_successor = self.metadata.with_image(|image| {
             let partition =
                 image.topic_names.get(&topic).and_then(|it| image.partition(it, to.index));
             leader.is_some()
@@ -225,13 +239,13 @@ impl Client {
                 "client {} got an acknowledgement for {to} from broker {broker}, which was replaced long ago",
                 self.number
             );
-            self.evidence.borrow_mut().object("replaced", to, what);
+            self.evidence.borrow_mut().report_violation("replaced", to, what);
         }
     }
 
     /// Sends one Produce request and returns the base offset. Without `sequence`, the batch follows
     /// the last acknowledged one.
-    pub(super) async fn send_sequence(
+    pub(super) async fn send_batch(
         &mut self,
         topic: Uuid,
         leader: i32,
@@ -239,19 +253,19 @@ impl Client {
         records: &[Record],
         bytes: usize,
         sequence: Option<i32>,
-    ) -> Result<i64, Failure> {
+    ) -> Result<i64, RequestError> {
         let mut batch = BatchBuilder::new(0);
         let place = (topic, to.index);
-        if self.producer == Producer::Idempotent {
+        if self.producer == ProducerKind::Idempotent {
             let session = self.session().await?;
             (batch.producer_id, batch.producer_epoch) = (session.id, session.epoch);
             batch.base_sequence = sequence.or(session.sequences.get(&place).copied()).unwrap_or(0);
         }
-        let time_ms = kernel(|kernel| kernel.wall() / MILLISECOND).unwrap_or_default() as i64;
+        let time_ms = kernel(|kernel| kernel.wall_clock() / MILLISECOND).unwrap_or_default() as i64;
         for (offset, record) in records.iter().enumerate() {
             batch.push(&encode(offset as i64, time_ms, record, bytes));
         }
-        let batch = batch.build().map_err(|error| Failure::Silence(error.to_string()))?;
+        let batch = batch.build().map_err(|error| RequestError::Silence(error.to_string()))?;
         let partition = PartitionProduceData { index: to.index, records: Some(batch.into()) };
         let data = TopicProduceData {
             topic_id: topic,
@@ -259,20 +273,20 @@ impl Client {
             ..Default::default()
         };
         let request = ProduceRequest {
-            acks: if self.producer == Producer::Hasty { 1 } else { -1 },
+            acks: if self.producer == ProducerKind::Hasty { 1 } else { -1 },
             timeout_ms: SERVER_TIMEOUT_MS,
             topic_data: vec![data],
             ..Default::default()
         };
-        let answer = self.wire.ask(leader, &request, 13).await?;
+        let answer = self.wire.call(leader, &request, 13).await?;
         let answer = answer.responses.first().and_then(|it| it.partition_responses.first());
-        let answer = answer.ok_or_else(|| Failure::Silence("empty response".into()))?;
-        match accept(answer.error_code) {
-            Ok(()) | Err(Failure::Refused(ErrorCode::DuplicateSequenceNumber)) => {}
-            Err(Failure::Refused(code @ ErrorCode::OutOfOrderSequenceNumber))
+        let answer = answer.ok_or_else(|| RequestError::Silence("empty response".into()))?;
+        match check_error_code(answer.error_code) {
+            Ok(()) | Err(RequestError::Refused(ErrorCode::DuplicateSequenceNumber)) => {}
+            Err(RequestError::Refused(code @ ErrorCode::OutOfOrderSequenceNumber))
                 if sequence.is_none()
                     && !self.may_lack_records(topic)
-                    && !self.evidence.borrow().exposure.was_exposed(place) =>
+                    && !self.evidence.borrow().exposure.was_exempt(place) =>
             {
                 let what = format!(
                     "broker {leader} rejected a batch of client {} for {to} with {}, although every earlier batch \
@@ -280,8 +294,8 @@ impl Client {
                     self.number,
                     code.name()
                 );
-                self.evidence.borrow_mut().object("sequence", to, what);
-                return Err(Failure::Refused(code));
+                self.evidence.borrow_mut().report_violation("sequence", to, what);
+                return Err(RequestError::Refused(code));
             }
             Err(failure) => return Err(failure),
         }
@@ -293,7 +307,7 @@ impl Client {
 
     /// Checks that a new producer id is unique. If two producers shared an id, brokers would drop
     /// the batches of one as duplicates.
-    pub(super) fn check_producer_id(&self, id: i64) -> Result<(), Failure> {
+    pub(super) fn check_producer_id(&self, id: i64) -> Result<(), RequestError> {
         let mut evidence = self.evidence.borrow_mut();
         if evidence.producer_ids.insert(id) {
             return Ok(());
@@ -303,16 +317,16 @@ impl Client {
         // cannot detect a store restored from a backup while every server with newer metadata is
         // down.
         if !self.metadata.awaits_recovery() {
-            evidence.object("producer-id", "", what.clone());
+            evidence.report_violation("producer-id", "", what.clone());
         }
-        Err(Failure::Silence(what))
+        Err(RequestError::Silence(what))
     }
 
-    pub(super) async fn session(&mut self) -> Result<&Session, Failure> {
+    pub(super) async fn session(&mut self) -> Result<&ProducerSession, RequestError> {
         if self.session.is_none() {
             let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
-            let answer = self.wire.ask_any(&request, 4).await?;
-            accept(answer.error_code)?;
+            let answer = self.wire.call_any_broker(&request, 4).await?;
+            check_error_code(answer.error_code)?;
             let (id, epoch) = (answer.producer_id, answer.producer_epoch);
             if let Err(duplicate) = self.check_producer_id(id) {
                 // Back off after receiving a duplicate producer id. Quick retries would use up all
@@ -321,7 +335,7 @@ impl Client {
                 tokio::time::sleep(Duration::from_secs(1)).await;
                 return Err(duplicate);
             }
-            self.session = Some(Session { id, epoch, ..Session::default() });
+            self.session = Some(ProducerSession { id, epoch, ..ProducerSession::default() });
         }
         Ok(self.session.get_or_insert_default())
     }

@@ -15,7 +15,7 @@ use metadata::{Controller, Defaults, Uuid};
 use startup::Security;
 use tokio::net::TcpListener;
 
-use super::{CLUSTER_ID, CONTROLLER_PORT, Metadata, Site, Stop, id_of};
+use super::{CLUSTER_ID, CONTROLLER_PORT, MetadataObserver, ProcessEnvironment, StopSignal, id_of};
 use crate::kernel::address_of;
 
 /// A controller that has bound its port but has no metadata store yet.
@@ -24,11 +24,11 @@ pub struct ControllerProcess {
     pub security: Security,
     listener: TcpListener,
     node: Node,
-    metadata: Metadata,
+    metadata: MetadataObserver,
 }
 
 impl ControllerProcess {
-    pub async fn bind(site: &Site, directory_id: Uuid) -> Self {
+    pub async fn bind(site: &ProcessEnvironment, directory_id: Uuid) -> Self {
         let id = id_of(site.node);
         site.metadata.set_directory_id(id, directory_id);
         let address = (address_of(site.node), CONTROLLER_PORT);
@@ -63,29 +63,29 @@ impl ControllerProcess {
             secret: security.secret.clone(),
             tls: Default::default(),
             metrics_endpoints: Vec::new(),
-            checkpoint: Some(CheckpointFile::inline(&site.folder)),
+            checkpoint: Some(CheckpointFile::with_inline_writes(&site.folder)),
         };
         Self { me, security, listener, node, metadata: site.metadata.clone() }
     }
 
     /// Runs the controller on one fixed metadata store, without mode switches, until `stop`
     /// resolves.
-    pub async fn run(self, quorum: Arc<dyn Quorum>, stop: Stop) {
+    pub async fn run(self, quorum: Arc<dyn Quorum>, stop: StopSignal) {
         let quorum = self.metadata.watch(super::succession::StoreName::Quorum(Uuid::nil()), quorum);
-        let multiplexer = StoreMultiplexer::fixed(self.me.id, quorum);
-        self.run_in(multiplexer, stop).await;
+        let multiplexer = StoreMultiplexer::with_single_store(self.me.id, quorum);
+        self.run_with_multiplexer(multiplexer, stop).await;
     }
 
     /// Runs the controller until `stop` resolves. `multiplexer` must wrap every metadata store that
-    /// it opens with [`Metadata::watch`], so that the checker sees all commits.
-    pub async fn run_in(self, multiplexer: StoreMultiplexer, stop: Stop) {
+    /// it opens with [`MetadataObserver::watch`], so that the checker sees all commits.
+    pub async fn run_with_multiplexer(self, multiplexer: StoreMultiplexer, stop: StopSignal) {
         let id = self.me.id;
         let stop = async move {
             if stop.await.is_err() {
                 std::future::pending::<()>().await;
             }
         };
-        if let Err(error) = self.node.run_in(self.listener, multiplexer, stop).await {
+        if let Err(error) = self.node.run_with_multiplexer(self.listener, multiplexer, stop).await {
             tracing::error!("controller {id} ended: {error:#}");
         }
     }

@@ -13,15 +13,15 @@ use super::succession::{StoreName, name_of};
 /// The positions that each target store has held. None is forgotten, because a fault may destroy a
 /// copy after it was confirmed.
 #[derive(Default)]
-pub struct Copies(BTreeSet<(StoreName, Position)>);
+pub struct SwitchCopyChecker(BTreeSet<(StoreName, Position)>);
 
-impl Copies {
+impl SwitchCopyChecker {
     /// Records a load, which reveals the commits whose response was lost.
-    pub fn loaded(&mut self, store: StoreName, image: &ClusterImage) {
+    pub fn record_load(&mut self, store: StoreName, image: &ClusterImage) {
         self.0.extend(image.copied.map(|position| (store, position)));
     }
 
-    pub fn committed(&mut self, store: StoreName, records: &[Record]) {
+    pub fn record_commit(&mut self, store: StoreName, records: &[Record]) {
         self.0.extend(records.iter().filter_map(|record| match record {
             Record::Copied(position) => Some((store, *position)),
             _ => None,

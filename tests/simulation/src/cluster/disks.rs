@@ -33,8 +33,8 @@ impl Cluster {
     /// All data directories of a broker or controller, configured or not.
     pub fn directories(&self, node: NodeId) -> Vec<PathBuf> {
         let has_second = self.two_log_directories && self.layout.broker_nodes().contains(&node);
-        let second = has_second.then(|| self.data(node).with_extension("second"));
-        [self.data(node)].into_iter().chain(second).collect()
+        let second = has_second.then(|| self.data_dir(node).with_extension("second"));
+        [self.data_dir(node)].into_iter().chain(second).collect()
     }
 
     /// A broker's data directory `number` (1 or 2). If the broker has only one, returns that one.
@@ -44,7 +44,7 @@ impl Cluster {
     }
 
     /// The path of a partition's log directory on a broker. The directory may not exist.
-    pub fn replica(&self, node: NodeId, of: &Partition) -> PathBuf {
+    pub fn replica_directory(&self, node: NodeId, of: &Partition) -> PathBuf {
         let mut directories = self.directories(node);
         directories.sort_by_key(|it| {
             let unreadable =
@@ -52,7 +52,9 @@ impl Cluster {
             (Some(it) == self.missing_directory.as_ref(), unreadable)
         });
         let mut candidates = directories.into_iter().map(|it| it.join(of.directory()));
-        candidates.find(|it| it.is_dir()).unwrap_or_else(|| self.data(node).join(of.directory()))
+        candidates
+            .find(|it| it.is_dir())
+            .unwrap_or_else(|| self.data_dir(node).join(of.directory()))
     }
 
     /// The high watermark that a broker has recorded for its replica, or 0.
@@ -72,7 +74,7 @@ impl Cluster {
     /// The ZooKeeper chroot that holds the metadata, or `None` if the cluster is not in ZooKeeper
     /// mode.
     pub fn chroot(&self) -> Option<String> {
-        let Some(mode) = self.metadata.with(|image| image.mode.clone()) else {
+        let Some(mode) = self.metadata.with_image(|image| image.mode.clone()) else {
             return (self.first_mode == Mode::Zookeeper).then(|| zookeeper::CHROOT.to_owned());
         };
         let connect = mode.serves.zookeeper_connect();

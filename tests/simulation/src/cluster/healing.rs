@@ -9,13 +9,13 @@ use crate::history::History;
 use crate::judge::now;
 use crate::kernel::{MILLISECOND, Time};
 
-pub struct HealingCheck {
+pub struct AutoReassignmentChecker {
     delay: Time,
     /// When each broker was last known to be unfenced.
     unfenced_at: BTreeMap<BrokerId, Time>,
 }
 
-impl HealingCheck {
+impl AutoReassignmentChecker {
     pub fn of(history: &History) -> Option<Self> {
         let delay_ms: Time = history.setting("janus.healing.delay.ms")?.parse().ok()?;
         Some(Self { delay: delay_ms * MILLISECOND, unfenced_at: BTreeMap::new() })

@@ -10,15 +10,15 @@ use metadata::features::{LATEST, Level};
 use metadata::{ClusterImage, Record, Uuid};
 
 #[derive(Default)]
-pub struct Levels {
+pub struct FeatureLevelChecker {
     /// The highest feature level that each server's latest process supports, by node id.
     running: BTreeMap<i32, Level>,
     /// The highest feature level that each registered process supports, by incarnation id.
     registered: BTreeMap<Uuid, Level>,
 }
 
-impl Levels {
-    pub fn started(&mut self, id: i32, cap: Level) {
+impl FeatureLevelChecker {
+    pub fn record_start(&mut self, id: i32, cap: Level) {
         self.running.insert(id, cap);
     }
 

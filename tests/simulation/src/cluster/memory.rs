@@ -11,22 +11,26 @@ use grpc::QuorumMember;
 use metadata::memory::MemoryStore;
 use metadata::{ControllerId, MetadataStore};
 
-use super::{ControlPlane, ControllerProcess, Site, Stop, id_of};
+use super::{ControlPlane, ControllerProcess, ProcessEnvironment, StopSignal, id_of};
 use crate::kernel::NodeId;
 
-pub struct Memory {
+pub struct MemoryControlPlane {
     store: Arc<MemoryStore>,
     running: BTreeSet<ControllerId>,
 }
 
-impl Default for Memory {
+impl Default for MemoryControlPlane {
     fn default() -> Self {
         Self { store: Arc::new(MemoryStore::new(1)), running: BTreeSet::new() }
     }
 }
 
-impl ControlPlane for Memory {
-    fn process(&mut self, site: Site, stop: Stop) -> LocalBoxFuture<'static, ()> {
+impl ControlPlane for MemoryControlPlane {
+    fn node_process(
+        &mut self,
+        site: ProcessEnvironment,
+        stop: StopSignal,
+    ) -> LocalBoxFuture<'static, ()> {
         let store = self.store.clone();
         let run = async move {
             let directory_id = metadata::Uuid::from_u128(id_of(site.node) as u128);
@@ -37,7 +41,7 @@ impl ControlPlane for Memory {
         run.boxed_local()
     }
 
-    fn takes_part(&mut self, node: NodeId, takes_part: bool) {
+    fn set_running(&mut self, node: NodeId, takes_part: bool) {
         let id = id_of(node);
         match takes_part {
             true => self.running.insert(id),
@@ -82,7 +86,7 @@ impl Quorum for MemoryQuorum {
         Ok(())
     }
 
-    async fn change(&self, _: QuorumChange) -> Result<(), StoreError> {
+    async fn change_voters(&self, _: QuorumChange) -> Result<(), StoreError> {
         Err(StoreError::rejected("the controllers of a history are fixed"))
     }
 }

@@ -20,20 +20,20 @@ use metadata::{
 use tokio::sync::watch;
 use tonic::service::Routes;
 
-use super::copies::Copies;
-use super::healing::HealingCheck;
-use super::levels::Levels;
-use super::succession::{Commit, StoreName, Succession};
+use super::copies::SwitchCopyChecker;
+use super::healing::AutoReassignmentChecker;
+use super::levels::FeatureLevelChecker;
+use super::succession::{ActiveStoreTracker, CommitKind, StoreName};
 use crate::judge::now;
 use crate::kernel::Time;
 
 #[derive(Clone, Default)]
-pub struct Metadata(Arc<Mutex<Known>>);
+pub struct MetadataObserver(Arc<Mutex<ObserverState>>);
 
 #[derive(Default)]
-struct Known {
-    succession: Succession,
-    copies: Copies,
+struct ObserverState {
+    succession: ActiveStoreTracker,
+    copies: SwitchCopyChecker,
     /// The metadata image of the active metadata store.
     image: ClusterImage,
     /// The leader for each topic id, partition and leader epoch.
@@ -58,8 +58,8 @@ struct Known {
     deletions: BTreeMap<Arc<str>, u32>,
     /// The time of the last mode switch.
     switched_at: Time,
-    levels: Levels,
-    healing: Option<HealingCheck>,
+    levels: FeatureLevelChecker,
+    healing: Option<AutoReassignmentChecker>,
     deleted_topics: BTreeSet<Uuid>,
     /// Topics that were missing from the active store although they were not deleted.
     forgotten_topics: BTreeMap<Uuid, Arc<str>>,
@@ -84,9 +84,9 @@ pub struct IsrRemoval {
     pub incarnation: Uuid,
 }
 
-impl Metadata {
-    pub fn new(healing: Option<HealingCheck>) -> Self {
-        Self(Arc::new(Mutex::new(Known { healing, ..Known::default() })))
+impl MetadataObserver {
+    pub fn new(healing: Option<AutoReassignmentChecker>) -> Self {
+        Self(Arc::new(Mutex::new(ObserverState { healing, ..ObserverState::default() })))
     }
 
     /// Wraps a metadata store that a controller has opened, so that every load and commit is
@@ -94,7 +94,7 @@ impl Metadata {
     pub fn watch(&self, name: StoreName, quorum: Arc<dyn Quorum>) -> Arc<dyn Quorum> {
         let number = {
             let mut known = self.lock();
-            known.succession.opened(name);
+            known.succession.record_open(name);
             known.opened += 1;
             known.opened
         };
@@ -109,7 +109,7 @@ impl Metadata {
     }
 
     /// Calls `look` with the newest image, without cloning it.
-    pub fn with<T>(&self, look: impl FnOnce(&ClusterImage) -> T) -> T {
+    pub fn with_image<T>(&self, look: impl FnOnce(&ClusterImage) -> T) -> T {
         look(&self.lock().image)
     }
 
@@ -133,7 +133,7 @@ impl Metadata {
     }
 
     /// When the ISR of a replicated partition shrank to only its leader.
-    pub fn alone_since(&self, topic: Uuid, partition: i32) -> Option<Time> {
+    pub fn leader_only_isr_since(&self, topic: Uuid, partition: i32) -> Option<Time> {
         // Return a time no earlier than the last controller election: the previous controller may
         // have failed before the ISR change reached the leader.
         let known = self.lock();
@@ -141,7 +141,11 @@ impl Metadata {
     }
 
     /// The leader of a partition, and the time of its election.
-    pub fn leading(&self, topic: Uuid, partition: i32) -> Option<(Option<BrokerId>, Time)> {
+    pub fn leader_and_election_time(
+        &self,
+        topic: Uuid,
+        partition: i32,
+    ) -> Option<(Option<BrokerId>, Time)> {
         self.lock().leading.get(&(topic, partition)).copied()
     }
 
@@ -161,8 +165,8 @@ impl Metadata {
     }
 
     /// Records that a server has started with support for feature levels up to `cap`.
-    pub fn started(&self, id: i32, cap: Level) {
-        self.lock().levels.started(id, cap);
+    pub fn record_start(&self, id: i32, cap: Level) {
+        self.lock().levels.record_start(id, cap);
     }
 
     pub fn set_directory_id(&self, controller: ControllerId, id: Uuid) {
@@ -179,11 +183,11 @@ impl Metadata {
     }
 
     /// The topics that disappeared from the metadata because its store was wiped or replaced.
-    pub fn forgotten_topics(&self) -> BTreeSet<Uuid> {
+    pub fn lost_topics(&self) -> BTreeSet<Uuid> {
         self.lock().forgotten_topics.keys().copied().collect()
     }
 
-    pub fn displaced_topics(&self) -> BTreeSet<Uuid> {
+    pub fn lost_topics_with_reused_names(&self) -> BTreeSet<Uuid> {
         self.lock().displaced_topics.clone()
     }
 
@@ -199,7 +203,7 @@ impl Metadata {
         succession.is_tampered() && succession.recovered_generation() == 0
     }
 
-    /// Suspends or resumes the checks of metadata commits. See [`Succession::set_tampered`].
+    /// Suspends or resumes the checks of metadata commits. See [`ActiveStoreTracker::set_tampered`].
     pub fn set_tampered(&self, tampered: bool) {
         let mut known = self.lock();
         if tampered || known.succession.is_tampered() {
@@ -215,12 +219,12 @@ impl Metadata {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Known> {
+    fn lock(&self) -> MutexGuard<'_, ObserverState> {
         locks::strict::lock(&self.0)
     }
 }
 
-impl Known {
+impl ObserverState {
     fn apply(&mut self, records: &[Record]) {
         let before = self.image.clone();
         self.healing.iter_mut().for_each(|it| it.observe(&before));
@@ -235,10 +239,10 @@ impl Known {
         self.check_level(before.level(), records);
         self.count_deletions(&before, records);
         for (before, after) in changed {
-            self.note_since(after);
+            self.record_partition_change(after);
             let Some(before) = before else { continue };
             if let Some(Err(what)) = self.healing.as_ref().map(|it| it.check(&before, after)) {
-                self.object(what);
+                self.report_violation(what);
             }
             // Ignore ISR changes from reassignments and from unclean elections, which replace the
             // whole ISR.
@@ -272,12 +276,12 @@ impl Known {
             self.image.topic_names.keys().filter(|id| !image.topic_names.contains_key(*id));
         self.deleted_topics.extend(deleted);
         self.image = image.clone();
-        image.partitions.values().for_each(|partition| self.note_since(partition));
+        image.partitions.values().for_each(|partition| self.record_partition_change(partition));
     }
 
     fn check_level(&mut self, before: Level, records: &[Record]) {
         if let Err(what) = self.levels.check(before, records, &self.image) {
-            self.object(what);
+            self.report_violation(what);
         }
     }
 
@@ -292,14 +296,14 @@ impl Known {
         }
     }
 
-    fn note_forgotten_topics(&mut self, before: &ClusterImage) {
+    fn record_lost_topics(&mut self, before: &ClusterImage) {
         let missing = before.topic_names.iter().filter(|(id, _)| {
             !self.image.topic_names.contains_key(*id) && !self.deleted_topics.contains(*id)
         });
         self.forgotten_topics.extend(missing.map(|(id, name)| (*id, name.clone())));
     }
 
-    fn note_displaced_topics(&mut self) {
+    fn record_reused_topic_names(&mut self) {
         for (id, name) in &self.forgotten_topics {
             if self.image.topics.get(name).is_some_and(|it| it.id != *id) {
                 self.displaced_topics.insert(*id);
@@ -307,7 +311,7 @@ impl Known {
         }
     }
 
-    fn note_since(&mut self, partition: &Partition) {
+    fn record_partition_change(&mut self, partition: &Partition) {
         let Some(topic) = self.image.topics.get(&partition.id.topic) else { return };
         let key = (topic.id, partition.id.partition);
         let epoch = partition.leader_epoch;
@@ -339,7 +343,7 @@ impl Known {
             let epoch = (topic.id, partition.id.partition, partition.leader_epoch);
             let first = *self.leaders.entry(epoch).or_insert(leader);
             if first != leader {
-                self.object(format!(
+                self.report_violation(format!(
                     "{} has two leaders in epoch {}: broker {first} and broker {leader}",
                     partition.id, partition.leader_epoch
                 ));
@@ -347,7 +351,7 @@ impl Known {
         }
     }
 
-    fn object(&mut self, what: String) {
+    fn report_violation(&mut self, what: String) {
         self.violation.get_or_insert(what);
     }
 }
@@ -383,16 +387,16 @@ impl Quorum for WatchedQuorum {
         self.quorum.transfer_leadership(to).await
     }
 
-    async fn change(&self, change: QuorumChange) -> Result<(), StoreError> {
-        self.quorum.change(change).await
+    async fn change_voters(&self, change: QuorumChange) -> Result<(), StoreError> {
+        self.quorum.change_voters(change).await
     }
 
     fn lease_holders(&self) -> Option<watch::Receiver<BTreeSet<BrokerId>>> {
         self.quorum.lease_holders()
     }
 
-    fn znodes(&self) -> Vec<ZnodeLease> {
-        self.quorum.znodes()
+    fn broker_lease_znodes(&self) -> Vec<ZnodeLease> {
+        self.quorum.broker_lease_znodes()
     }
 
     fn routes(&self) -> Routes {
@@ -406,7 +410,7 @@ impl Quorum for WatchedQuorum {
 
 struct WatchedStore {
     store: Arc<dyn MetadataStore>,
-    known: Metadata,
+    known: MetadataObserver,
     name: StoreName,
     number: u64,
     /// The image that this controller loaded, with its later commits applied.
@@ -423,7 +427,7 @@ impl WatchedStore {
         let (mut known, view) = (self.known.lock(), self.view());
         let position = Position { epoch, offset: view.0 };
         let judged = known.copies.check(self.name, position, &view.1, records);
-        judged.unwrap_or_else(|what| known.object(what));
+        judged.unwrap_or_else(|what| known.report_violation(what));
     }
 }
 
@@ -447,13 +451,13 @@ impl MetadataStore for WatchedStore {
         *self.view() = (offset, image.clone());
         let mut known = self.known.lock();
         if offset < committed && !known.succession.is_tampered() {
-            known.object(format!(
+            known.report_violation(format!(
                 "the metadata was committed up to {committed}; a new controller has it up to {offset}"
             ));
         }
-        known.copies.loaded(self.name, &image);
-        let judged = known.succession.loaded(self.name, offset, &image);
-        judged.unwrap_or_else(|what| known.object(what));
+        known.copies.record_load(self.name, &image);
+        let judged = known.succession.record_load(self.name, offset, &image);
+        judged.unwrap_or_else(|what| known.report_violation(what));
         if !known.succession.is_tampered() {
             known.reload();
         }
@@ -468,42 +472,42 @@ impl MetadataStore for WatchedStore {
         self.check_switch(epoch, records);
         let offset = self.store.commit(epoch, records).await?;
         let mut known = self.known.lock();
-        known.copies.committed(self.name, records);
+        known.copies.record_commit(self.name, records);
         if known.newest_epoch.replace((self.name, epoch)) != Some((self.name, epoch)) {
             known.elected_at = now();
         }
         if !known.succession.is_tampered()
             && *known.controllers.entry((self.name, epoch)).or_insert(self.number) != self.number
         {
-            known.object(format!("two controllers have committed in epoch {epoch}"));
+            known.report_violation(format!("two controllers have committed in epoch {epoch}"));
         }
         let mut view = self.view();
-        known.succession.resumed(self.name, view.0, &view.1);
+        known.succession.sync_to_image(self.name, view.0, &view.1);
         view.0 = offset;
         records.iter().for_each(|record| view.1.apply(record));
-        match known.succession.committed(self.name, epoch, offset, records) {
-            Ok(Commit::Change) => known.apply(records),
-            Ok(Commit::Succession) => {
+        match known.succession.record_commit(self.name, epoch, offset, records) {
+            Ok(CommitKind::Change) => known.apply(records),
+            Ok(CommitKind::Succession) => {
                 let before = known.image.level();
                 known.reload();
                 known.check_level(before, records);
                 known.switched_at = now();
             }
-            Ok(Commit::Unverified) => {
+            Ok(CommitKind::Unverified) => {
                 let before = known.image.clone();
                 known.image = known.succession.image();
                 known.count_deletions(&before, records);
-                known.note_forgotten_topics(&before);
+                known.record_lost_topics(&before);
                 // After a metadata recovery, check that no leader epoch from before the metadata
                 // loss is reused.
                 if known.succession.recovered_generation() > 0 {
                     known.check_leaders(records);
                 }
             }
-            Ok(Commit::Known | Commit::Copy) => {}
-            Err(what) => known.object(what),
+            Ok(CommitKind::Known | CommitKind::Copy) => {}
+            Err(what) => known.report_violation(what),
         }
-        known.note_displaced_topics();
+        known.record_reused_topic_names();
         Ok(offset)
     }
 }

@@ -22,7 +22,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use ::metadata::features::{Build, LATEST};
-use config::{Role, Server};
+use config::{Role, ServerConfig};
 use futures::future::LocalBoxFuture;
 use janus_broker::Host;
 use tokio::sync::oneshot;
@@ -35,7 +35,7 @@ use crate::world::World;
 pub use self::succession::NEW_CHROOT;
 pub use controller::ControllerProcess;
 pub use disks::Backup;
-pub use metadata::{IsrRemoval, Metadata};
+pub use metadata::{IsrRemoval, MetadataObserver};
 pub use secret::tool_credentials;
 pub use zookeeper::has_slow_ensemble;
 
@@ -60,24 +60,28 @@ pub enum Mode {
 /// Runs the controllers of a simulated cluster and the servers that they depend on.
 pub trait ControlPlane {
     /// The process of a controller or ZooKeeper server, which exits when `stop` resolves. The node
-    /// may be restarted after any exit, so persistent state belongs in files under `Site::folder`.
-    fn process(&mut self, site: Site, stop: Stop) -> LocalBoxFuture<'static, ()>;
+    /// may be restarted after any exit, so persistent state belongs in files under `ProcessEnvironment::folder`.
+    fn node_process(
+        &mut self,
+        site: ProcessEnvironment,
+        stop: StopSignal,
+    ) -> LocalBoxFuture<'static, ()>;
 
     /// Called with `true` when a node starts or resumes, and with `false` when it is stopped,
     /// killed or frozen. Control planes with their own failure detection ignore the call.
-    fn takes_part(&mut self, _node: NodeId, _takes_part: bool) {}
+    fn set_running(&mut self, _node: NodeId, _takes_part: bool) {}
 }
 
 /// The number of nodes of each kind.
 #[derive(Clone, Debug)]
-pub struct Layout {
+pub struct ClusterLayout {
     pub brokers: usize,
     pub controllers: usize,
     /// How many ZooKeeper servers there are.
     pub servers: usize,
 }
 
-impl Layout {
+impl ClusterLayout {
     pub fn broker_nodes(&self) -> std::ops::Range<NodeId> {
         0..self.brokers
     }
@@ -108,21 +112,20 @@ impl Layout {
     }
 }
 
-/// The environment in which a simulated process starts.
-pub struct Site {
+pub struct ProcessEnvironment {
     pub node: NodeId,
     pub build: Build,
-    pub layout: Layout,
+    pub layout: ClusterLayout,
     /// The node's data directory, which survives restarts.
     pub folder: PathBuf,
     /// The observer to which every controller reports its metadata commits.
-    pub metadata: Metadata,
+    pub metadata: MetadataObserver,
     /// The server configuration, parsed as in production. `None` for ZooKeeper servers.
-    pub server: Option<Server>,
+    pub server: Option<ServerConfig>,
 }
 
 /// A future that resolves when the simulated process receives SIGTERM.
-pub type Stop = oneshot::Receiver<()>;
+pub type StopSignal = oneshot::Receiver<()>;
 
 /// `node.id` of a broker or controller.
 pub fn id_of(node: NodeId) -> i32 {
@@ -135,7 +138,7 @@ pub fn log_dir_of(broker: i32, number: usize) -> String {
 }
 
 /// The listener ports on which a fault can delay the requests or responses of `api`.
-pub fn ports_of(api: kafka::ApiKey, responses: bool) -> &'static [u16] {
+pub fn listener_ports_for(api: kafka::ApiKey, responses: bool) -> &'static [u16] {
     match api {
         kafka::ApiKey::AddPartitionsToTxn if responses => &[REPLICATION_PORT],
         kafka::ApiKey::Fetch => &[REPLICATION_PORT],
@@ -145,8 +148,8 @@ pub fn ports_of(api: kafka::ApiKey, responses: bool) -> &'static [u16] {
 
 pub struct Cluster {
     pub world: World,
-    pub layout: Layout,
-    pub metadata: Metadata,
+    pub layout: ClusterLayout,
+    pub metadata: MetadataObserver,
     /// The coordination mode that the cluster is configured to start in.
     pub first_mode: Mode,
     /// Whether controllers start with a typo in the chroot of `zookeeper.connect`.
@@ -164,7 +167,7 @@ pub struct Cluster {
     /// Every start of a broker process: its id and the time.
     pub broker_starts: Vec<(i32, Time)>,
     control_plane: Box<dyn ControlPlane>,
-    persistent: stores::Persistent,
+    persistent: stores::PersistentStores,
     two_log_directories: bool,
     switches: bool,
     has_racks: bool,
@@ -178,17 +181,18 @@ impl Cluster {
     /// Creates a cluster with formatted data directories under `folder`, without starting any
     /// server.
     pub fn new(history: &History, folder: &Path, mode: Mode) -> Self {
-        let switches = history.switches() && mode != Mode::Memory;
-        let persistent = stores::Persistent {
+        let switches = history.has_mode_switch() && mode != Mode::Memory;
+        let persistent = stores::PersistentStores {
             ensemble: zookeeper::ensemble(history.seed),
-            logs: raft::Logs::default(),
+            logs: raft::RaftLogs::default(),
         };
         let control_plane: Box<dyn ControlPlane> = match mode {
-            Mode::Memory => Box::new(memory::Memory::default()),
+            Mode::Memory => Box::new(memory::MemoryControlPlane::default()),
             Mode::Raft | Mode::Zookeeper => Box::new(persistent.clone()),
         };
         let servers = if switches || mode == Mode::Zookeeper { zookeeper::SERVERS } else { 0 };
-        let layout = Layout { brokers: history.brokers, controllers: history.controllers, servers };
+        let layout =
+            ClusterLayout { brokers: history.brokers, controllers: history.controllers, servers };
         let world = World::new(history.seed, layout.operator_node() + 1);
         let janus_nodes = 0..layout.server_nodes().start;
         let cluster = Self {
@@ -202,7 +206,7 @@ impl Cluster {
             two_log_directories: history.has_two_directories(),
             world,
             layout,
-            metadata: Metadata::new(healing::HealingCheck::of(history)),
+            metadata: MetadataObserver::new(healing::AutoReassignmentChecker::of(history)),
             control_plane,
             switches,
             has_racks: history.has_follower_reads(),
@@ -226,9 +230,9 @@ impl Cluster {
         servers.clone().for_each(|node| self.kill(node));
         let backup = self.backup();
         servers.for_each(|node| self.wipe(node));
-        self.metadata = Metadata::default();
+        self.metadata = MetadataObserver::default();
         if self.first_mode == Mode::Memory {
-            self.control_plane = Box::new(memory::Memory::default());
+            self.control_plane = Box::new(memory::MemoryControlPlane::default());
         }
         backup
     }
@@ -247,10 +251,10 @@ impl Cluster {
             self.caps.remove(&node);
         }
         let cap = self.caps.get(&node).copied().unwrap_or(LATEST);
-        self.metadata.started(id_of(node), cap);
-        let build = Build::capped(cap);
+        self.metadata.record_start(id_of(node), cap);
+        let build = Build::with_max_level(cap);
         let is_broker = self.layout.broker_nodes().contains(&node);
-        let folder = self.data(node);
+        let folder = self.data_dir(node);
         if is_broker {
             self.broker_starts.push((id_of(node), crate::judge::now()));
             let server = self.configuration(node, Role::Broker);
@@ -267,9 +271,9 @@ impl Cluster {
                 ..Host::REAL
             };
             self.world.start(node, async move {
-                let stop = Box::pin(terminated(stop));
+                let stop = Box::pin(wait_for_sigterm(stop));
                 if let Err(error) =
-                    janus_broker::run_without(server, build, offline, host, stop).await
+                    janus_broker::run_without_dirs(server, build, offline, host, stop).await
                 {
                     tracing::error!("broker {} ended: {error}", id_of(node));
                 }
@@ -277,7 +281,7 @@ impl Cluster {
             return;
         }
         let is_controller = self.layout.controller_nodes().contains(&node);
-        let site = Site {
+        let site = ProcessEnvironment {
             node,
             build,
             layout: self.layout.clone(),
@@ -285,21 +289,23 @@ impl Cluster {
             metadata: self.metadata.clone(),
             server: is_controller.then(|| self.configuration(node, Role::Controller)),
         };
-        self.control_plane.takes_part(node, true);
-        let process = self.control_plane.process(site, stop);
+        self.control_plane.set_running(node, true);
+        let process = self.control_plane.node_process(site, stop);
         self.world.start(node, process);
     }
 
     /// Whether the finalized feature level is higher than this server supports. Such a server is
     /// upgraded at its next start.
     pub fn is_outdated(&self, node: NodeId) -> bool {
-        self.caps.get(&node).is_some_and(|cap| *cap < self.metadata.with(|image| image.level()))
+        self.caps
+            .get(&node)
+            .is_some_and(|cap| *cap < self.metadata.with_image(|image| image.level()))
     }
 
     /// Kills a node's process, like `kill -9`.
     pub fn kill(&mut self, node: NodeId) {
         self.world.kill(node);
-        self.takes_part(node, false);
+        self.set_running(node, false);
     }
 
     /// Sends SIGTERM to a node's process, which keeps running until its graceful shutdown
@@ -308,34 +314,34 @@ impl Cluster {
         if let Some(terminate) = self.terminations.remove(&node) {
             // Ignore a send error: the process may have exited already.
             terminate.send(()).ok();
-            self.takes_part(node, false);
+            self.set_running(node, false);
         }
     }
 
     /// Cuts a node's power. Returns the number of unsynced bytes lost.
     pub fn cut_power(&mut self, node: NodeId) -> u64 {
         let lost = self.world.cut_power(node);
-        self.takes_part(node, false);
+        self.set_running(node, false);
         lost
     }
 
     /// Pauses or resumes a node's process, like SIGSTOP and SIGCONT.
     pub fn freeze(&mut self, node: NodeId, frozen: bool) {
         self.world.freeze(node, frozen);
-        self.takes_part(node, !frozen);
+        self.set_running(node, !frozen);
     }
 
-    fn takes_part(&mut self, node: NodeId, takes_part: bool) {
+    fn set_running(&mut self, node: NodeId, takes_part: bool) {
         if !self.layout.broker_nodes().contains(&node) {
-            self.control_plane.takes_part(node, takes_part);
+            self.control_plane.set_running(node, takes_part);
         }
     }
 
     /// The ZooKeeper connect string and the controller endpoints for a mode switch. `None` if this
     /// cluster never switches.
-    pub fn other_mode(&self) -> Option<(String, Vec<String>)> {
+    pub fn mode_switch_endpoints(&self) -> Option<(String, Vec<String>)> {
         let endpoints = self.layout.controller_endpoints().into_iter().map(|(_, it)| it);
-        self.switches.then(|| (zookeeper::connect(&self.layout), endpoints.collect()))
+        self.switches.then(|| (zookeeper::connect_string(&self.layout), endpoints.collect()))
     }
 
     /// The bootstrap addresses for clients.
@@ -354,23 +360,26 @@ impl Cluster {
     }
 
     /// The first data directory of a node.
-    fn data(&self, node: NodeId) -> PathBuf {
+    fn data_dir(&self, node: NodeId) -> PathBuf {
         self.folder.join(format!("node-{}", id_of(node)))
     }
 
     /// The config line that selects the initial metadata store: `zookeeper.connect` or
     /// `controller.quorum.voters`.
-    fn first_store(&self) -> String {
+    fn initial_store_setting(&self) -> String {
         if self.first_mode == Mode::Zookeeper {
             let typo = if self.wrong_chroot { "s" } else { "" };
-            return format!("zookeeper.connect={}{typo}\n", zookeeper::connect(&self.layout));
+            return format!(
+                "zookeeper.connect={}{typo}\n",
+                zookeeper::connect_string(&self.layout)
+            );
         }
         let endpoints = self.layout.controller_endpoints().into_iter();
         let voters: Vec<String> = endpoints.map(|(id, it)| format!("{id}@{it}")).collect();
         format!("controller.quorum.voters={}\n", voters.join(","))
     }
 
-    fn configuration(&self, node: NodeId, role: Role) -> Server {
+    fn configuration(&self, node: NodeId, role: Role) -> ServerConfig {
         let (id, address) = (id_of(node), address_of(node));
         let endpoints = self.layout.controller_endpoints();
         let bootstrap: Vec<&str> = endpoints.iter().map(|(_, endpoint)| &**endpoint).collect();
@@ -384,7 +393,7 @@ impl Cluster {
             ),
             Role::Controller => format!(
                 "listeners=CONTROLLER://{address}:{CONTROLLER_PORT}\n{}",
-                self.first_store()
+                self.initial_store_setting()
             ),
         };
         let directories = self
@@ -405,14 +414,14 @@ impl Cluster {
         );
         let file = self.folder.join(format!("node-{id}.properties"));
         std::fs::write(&file, text).expect("a file in memory");
-        match Server::load(role, &file, &self.settings, std::iter::empty()) {
+        match ServerConfig::load(role, &file, &self.settings, std::iter::empty()) {
             Ok(server) => server,
             Err(errors) => panic!("{errors}"),
         }
     }
 }
 
-async fn terminated(stop: Stop) {
+async fn wait_for_sigterm(stop: StopSignal) {
     if stop.await.is_err() {
         // The sender was dropped without a signal, so keep running.
         std::future::pending().await

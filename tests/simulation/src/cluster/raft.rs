@@ -24,9 +24,9 @@ pub const SNAPSHOT_AFTER_ENTRIES: u64 = 50;
 /// The raft logs of all controllers, with one simulated disk per controller and quorum. Clones
 /// share the disks.
 #[derive(Clone, Default)]
-pub struct Logs(Arc<Mutex<BTreeMap<(NodeId, Uuid), MemoryDisk>>>);
+pub struct RaftLogs(Arc<Mutex<BTreeMap<(NodeId, Uuid), MemoryDisk>>>);
 
-impl Logs {
+impl RaftLogs {
     /// Discards a random part of the raft entries that a node's previous process left unsynced.
     /// Called when a process starts.
     pub fn restart(&self, node: NodeId) {

@@ -7,32 +7,38 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use config::directory;
 use controller_core::quorum::{Quorum, StoreError};
-use controller_core::switch::{StoreMultiplexer, Stores};
+use controller_core::switch::{StoreMultiplexer, StoreProvider};
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use grpc::ZnodeLease;
 use janus_controller::ControllerStores;
 use janus_controller::raft::RaftQuorum;
-use metadata::switch::Hint;
-use metadata::target::Contents;
+use metadata::switch::StoreHint;
+use metadata::target::TargetContents;
 use metadata::{ClusterImage, Store};
 use metadata_raft::{Groups, RaftConfig, RaftStore};
 use tonic::service::Routes;
 
-use super::raft::{Logs, SNAPSHOT_AFTER_ENTRIES};
+use super::raft::{RaftLogs, SNAPSHOT_AFTER_ENTRIES};
 use super::succession::name_of;
-use super::{ControlPlane, ControllerProcess, Metadata, Site, Stop, zookeeper};
+use super::{
+    ControlPlane, ControllerProcess, MetadataObserver, ProcessEnvironment, StopSignal, zookeeper,
+};
 use crate::kernel::NodeId;
 
 /// The raft logs and ZooKeeper data, which survive restarts but are not files. Clones share them.
 #[derive(Clone)]
-pub struct Persistent {
+pub struct PersistentStores {
     pub ensemble: ensemble::Server,
-    pub logs: Logs,
+    pub logs: RaftLogs,
 }
 
-impl ControlPlane for Persistent {
-    fn process(&mut self, site: Site, stop: Stop) -> LocalBoxFuture<'static, ()> {
+impl ControlPlane for PersistentStores {
+    fn node_process(
+        &mut self,
+        site: ProcessEnvironment,
+        stop: StopSignal,
+    ) -> LocalBoxFuture<'static, ()> {
         if site.layout.server_nodes().contains(&site.node) {
             return zookeeper::serve(self.ensemble.clone(), site.node, stop).boxed_local();
         }
@@ -41,7 +47,7 @@ impl ControlPlane for Persistent {
     }
 }
 
-async fn run(site: Site, logs: Logs, stop: Stop) {
+async fn run(site: ProcessEnvironment, logs: RaftLogs, stop: StopSignal) {
     let id = super::id_of(site.node);
     // Open the data directory, and hold its lock until the process exits.
     let directory = match directory::open(&site.folder, id, None) {
@@ -61,8 +67,12 @@ async fn run(site: Site, logs: Logs, stop: Stop) {
     let hint = stores.hint().expect("what was remembered can be read");
     let (node, metadata) = (site.node, site.metadata.clone());
     let stores = Arc::new(SimulatedStores { real: stores, node, logs, metadata });
-    match stores.open(&hint.home_to_open(), hint.generation).await {
-        Ok(home) => controller.run_in(StoreMultiplexer::new(id, stores, hint, home), stop).await,
+    match stores.open(&hint.store_to_open(), hint.generation).await {
+        Ok(home) => {
+            controller
+                .run_with_multiplexer(StoreMultiplexer::new(id, stores, hint, home), stop)
+                .await
+        }
         Err(error) => tracing::error!("controller {id} ended: {error}"),
     }
 }
@@ -72,8 +82,8 @@ async fn run(site: Site, logs: Logs, stop: Stop) {
 struct SimulatedStores {
     real: ControllerStores,
     node: NodeId,
-    logs: Logs,
-    metadata: Metadata,
+    logs: RaftLogs,
+    metadata: MetadataObserver,
 }
 
 impl SimulatedStores {
@@ -87,11 +97,11 @@ impl SimulatedStores {
 }
 
 #[async_trait]
-impl Stores for SimulatedStores {
+impl StoreProvider for SimulatedStores {
     async fn open(&self, store: &Store, generation: u32) -> Result<Arc<dyn Quorum>, StoreError> {
         let opened = match store {
             Store::Raft { group, voters } => {
-                self.real.remove_left_groups(*group);
+                self.real.remove_unused_groups(*group);
                 let config = self.real.raft_config(*group, voters, generation);
                 self.open_raft(config.expect("the configuration is right")).await?
             }
@@ -100,40 +110,44 @@ impl Stores for SimulatedStores {
         Ok(self.metadata.watch(name_of(store), opened))
     }
 
-    fn alone(&self) -> Store {
-        self.real.alone()
+    fn single_voter_store(&self) -> Store {
+        self.real.single_voter_store()
     }
 
     async fn check(&self, store: &Store) -> Result<(), StoreError> {
         self.real.check(store).await
     }
 
-    async fn inspect(&self, store: &Store) -> Result<Contents, StoreError> {
+    async fn inspect(&self, store: &Store) -> Result<TargetContents, StoreError> {
         self.real.inspect(store).await
     }
 
-    async fn fits(&self, store: &Store, image: Arc<ClusterImage>) -> Result<(), StoreError> {
+    async fn check_image_fits(
+        &self,
+        store: &Store,
+        image: Arc<ClusterImage>,
+    ) -> Result<(), StoreError> {
         match store {
             Store::Raft { .. } => Ok(()),
             Store::ZooKeeper { .. } => {
-                metadata_zookeeper::fits(&image).map_err(StoreError::rejected)
+                metadata_zookeeper::check_image_fits(&image).map_err(StoreError::rejected)
             }
         }
     }
 
-    async fn remember(&self, hint: &Hint) -> Result<(), StoreError> {
+    async fn persist_hint(&self, hint: &StoreHint) -> Result<(), StoreError> {
         self.real.write_hint(hint).map_err(StoreError::unavailable)
     }
 
-    fn znodes(&self, store: &Store) -> Vec<ZnodeLease> {
-        self.real.znodes(store)
+    fn broker_lease_znodes(&self, store: &Store) -> Vec<ZnodeLease> {
+        self.real.broker_lease_znodes(store)
     }
 
     fn routes(&self) -> Routes {
         self.real.routes()
     }
 
-    fn controllers(&self) -> Vec<String> {
-        self.real.controllers()
+    fn controller_endpoints(&self) -> Vec<String> {
+        self.real.controller_endpoints()
     }
 }

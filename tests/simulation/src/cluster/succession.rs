@@ -26,8 +26,8 @@ pub const NEW_CHROOT: &str = "-new";
 const DIFFERENCE_CHARS_MAX: usize = 300;
 
 #[derive(Default)]
-pub struct Succession {
-    stores: BTreeMap<StoreName, Contents>,
+pub struct ActiveStoreTracker {
+    stores: BTreeMap<StoreName, StoreContents>,
     /// The active metadata store and its generation (a counter of mode switches and recoveries).
     /// `None` until a store is opened.
     serving: Option<(StoreName, u32)>,
@@ -44,7 +44,7 @@ pub struct Succession {
 }
 
 #[derive(Clone, Default)]
-struct Contents {
+struct StoreContents {
     /// The controller epoch of the last metadata commit.
     epoch: ControllerEpoch,
     offset: Offset,
@@ -53,7 +53,7 @@ struct Contents {
 
 /// What a metadata commit did, as far as mode switches are concerned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Commit {
+pub enum CommitKind {
     /// The checker has already seen this commit: a controller loaded it from the store before the
     /// committing controller got the response.
     Known,
@@ -75,10 +75,10 @@ pub fn name_of(store: &Store) -> StoreName {
     }
 }
 
-impl Succession {
+impl ActiveStoreTracker {
     /// Records that a controller has opened a store. The first one opened is the initial active
     /// store.
-    pub fn opened(&mut self, store: StoreName) {
+    pub fn record_open(&mut self, store: StoreName) {
         self.serving.get_or_insert((store, FIRST_GENERATION));
     }
 
@@ -100,7 +100,7 @@ impl Succession {
         self.recovered_generation
     }
 
-    /// The position in the metadata log that [`Succession::image`] reflects.
+    /// The position in the metadata log that [`ActiveStoreTracker::image`] reflects.
     pub fn position(&self) -> Position {
         let serving = self.serving.and_then(|(store, _)| self.stores.get(&store));
         serving.map(|it| Position { epoch: it.epoch, offset: it.offset }).unwrap_or_default()
@@ -120,7 +120,7 @@ impl Succession {
 
     /// Records that the controller that leads the metadata store `store` has loaded `image` from
     /// it.
-    pub fn loaded(
+    pub fn record_load(
         &mut self,
         store: StoreName,
         offset: Offset,
@@ -136,12 +136,12 @@ impl Succession {
         }
         // Check whether this metadata store has become the active one. The commit that activated it
         // may have gone unobserved, if its response was lost.
-        self.succeed(store).map(drop)
+        self.check_takeover(store).map(drop)
     }
 
     /// Advances the checker's view of `store` to the active controller's `image`. After a store was
     /// wiped or replaced, that view can move backward when another controller loads older metadata.
-    pub fn resumed(&mut self, store: StoreName, offset: Offset, image: &ClusterImage) {
+    pub fn sync_to_image(&mut self, store: StoreName, offset: Offset, image: &ClusterImage) {
         let contents = self.stores.entry(store).or_default();
         if self.tampered && contents.offset < offset {
             (contents.offset, contents.image) = (offset, image.clone());
@@ -149,25 +149,25 @@ impl Succession {
     }
 
     /// Applies, checks and classifies a commit that `store` has accepted.
-    pub fn committed(
+    pub fn record_commit(
         &mut self,
         store: StoreName,
         epoch: ControllerEpoch,
         offset: Offset,
         records: &[Record],
-    ) -> Result<Commit, String> {
+    ) -> Result<CommitKind, String> {
         if epoch.generation < self.recovered_generation {
-            return Ok(Commit::Copy);
+            return Ok(CommitKind::Copy);
         }
         let contents = self.stores.entry(store).or_default();
         if offset <= contents.offset {
-            return Ok(Commit::Known);
+            return Ok(CommitKind::Known);
         }
         let stored = contents.image.mode.clone();
         (contents.epoch, contents.offset) = (epoch, offset);
         records.iter().for_each(|record| contents.image.apply(record));
         if self.tampered {
-            return Ok(self.follow(store, epoch, records));
+            return Ok(self.classify_commit_while_tampered(store, epoch, records));
         }
         let decides = stored.as_ref().is_none_or(|mode| name_of(&mode.serves) == store);
         if let Some(mode) = stored.filter(|mode| epoch.generation < mode.generation) {
@@ -177,12 +177,12 @@ impl Succession {
                 mode.generation
             ));
         }
-        if self.succeed(store)? {
-            return Ok(Commit::Succession);
+        if self.check_takeover(store)? {
+            return Ok(CommitKind::Succession);
         }
-        let Some((serving, generation)) = self.serving else { return Ok(Commit::Change) };
+        let Some((serving, generation)) = self.serving else { return Ok(CommitKind::Change) };
         if serving == store {
-            return Ok(Commit::Change);
+            return Ok(CommitKind::Change);
         }
         // Allow the previous metadata store to commit the `Mode` record that ends a mode switch:
         // the new store may become active before that commit's response arrives.
@@ -194,7 +194,7 @@ impl Succession {
                 describe(serving)
             ));
         }
-        Ok(Commit::Copy)
+        Ok(CommitKind::Copy)
     }
 
     /// Classifies a commit, and tracks which metadata store is active, while a wiped or replaced
@@ -202,7 +202,12 @@ impl Succession {
     /// - A metadata recovery created it.
     /// - It committed a broker's request.
     /// - A mode switch moved the metadata to it from the active store.
-    fn follow(&mut self, store: StoreName, epoch: ControllerEpoch, records: &[Record]) -> Commit {
+    fn classify_commit_while_tampered(
+        &mut self,
+        store: StoreName,
+        epoch: ControllerEpoch,
+        records: &[Record],
+    ) -> CommitKind {
         let generation = epoch.generation;
         let image = &self.stores[&store].image;
         let mode = image.mode.as_deref();
@@ -221,19 +226,19 @@ impl Succession {
             name_of(it.next.as_ref().unwrap_or(&it.serves)) == store && it.generation <= generation
         });
         if !serves || !(is_recovered || is_used || is_successor) {
-            return Commit::Copy;
+            return CommitKind::Copy;
         }
         if is_recovered {
             self.recovered_generation = generation;
         }
         self.used = Some((store, epoch));
         self.serving = Some((store, generation));
-        Commit::Unverified
+        CommitKind::Unverified
     }
 
     /// Returns whether `store` has just become the active metadata store. Returns an error if it
     /// then lacks changes that the previous store accepted.
-    fn succeed(&mut self, store: StoreName) -> Result<bool, String> {
+    fn check_takeover(&mut self, store: StoreName) -> Result<bool, String> {
         let (Some((left, generation)), Some(next)) = (self.serving, self.stores.get(&store)) else {
             return Ok(false);
         };

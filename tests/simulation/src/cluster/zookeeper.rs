@@ -4,7 +4,7 @@
 use ensemble::Server;
 use tokio::net::TcpListener;
 
-use super::{Layout, Stop};
+use super::{ClusterLayout, StopSignal};
 use crate::kernel::{NodeId, address_of};
 
 /// The size of the ZooKeeper ensemble: two servers, so that a client can fail over.
@@ -29,7 +29,7 @@ pub fn ensemble(seed: u64) -> Server {
     if has_slow_ensemble(seed) { ensemble.with_bandwidth(SLOW_BYTES_PER_MS) } else { ensemble }
 }
 
-pub async fn serve(ensemble: Server, node: NodeId, stop: Stop) {
+pub async fn serve(ensemble: Server, node: NodeId, stop: StopSignal) {
     let listener = TcpListener::bind((address_of(node), PORT)).await.expect("a free port");
     tokio::select! {
         () = ensemble.serve(listener) => {}
@@ -38,7 +38,7 @@ pub async fn serve(ensemble: Server, node: NodeId, stop: Stop) {
 }
 
 /// The ZooKeeper connect string, with the chroot.
-pub fn connect(layout: &Layout) -> String {
+pub fn connect_string(layout: &ClusterLayout) -> String {
     let servers: Vec<String> =
         layout.server_nodes().map(|node| format!("{}:{PORT}", address_of(node))).collect();
     format!("{}{CHROOT}", servers.join(","))

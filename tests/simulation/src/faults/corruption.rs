@@ -30,14 +30,14 @@ struct CorruptBatch {
 }
 
 #[derive(Default)]
-pub struct Corruption {
+pub struct CorruptionInjector {
     batches: Vec<CorruptBatch>,
     /// The replica assignment of each corrupted partition at the last check, to detect
     /// reassignments.
     replicas: BTreeMap<LogId, BrokerIds>,
 }
 
-impl Corruption {
+impl CorruptionInjector {
     /// Corrupts a random batch that is below the checkpointed recovery point and intact on another
     /// replica. Returns a description of it.
     pub fn inject(
@@ -46,8 +46,9 @@ impl Corruption {
         of: &Partition,
         node: NodeId,
     ) -> Option<String> {
-        let topic = cluster.metadata.with(|image| image.topics.get(&*of.topic).map(|it| it.id))?;
-        let directory = cluster.replica(node, of);
+        let topic =
+            cluster.metadata.with_image(|image| image.topics.get(&*of.topic).map(|it| it.id))?;
+        let directory = cluster.replica_directory(node, of);
         let flushed = checkpointed_recovery_point(&directory, of)?;
         let mut candidates = stored_batches(segments_in(&directory));
         let stored = candidates.clone();
@@ -59,7 +60,8 @@ impl Corruption {
         let flips_offset = draw(4)? == 0 && is_detectable(&candidates, index, bit);
         let log = (topic, of.index);
         let known = self.batches.iter().filter(|it| (it.log, it.node) == (log, node));
-        let extent = extent(&directory, &stored, index, known.map(|it| it.offsets.start));
+        let extent =
+            offset_range_with_gaps(&directory, &stored, index, known.map(|it| it.offsets.start));
         let batch =
             CorruptBatch { log, partition: of.clone(), node, offsets, extent, is_assigned: true };
         let is_known = self.batches.iter().any(|it| it.node == node && it.overlaps(&batch));
@@ -71,7 +73,7 @@ impl Corruption {
             false => (draw(bytes.len() - CORRUPT_BYTES as usize)?, CORRUPT_BYTES, u8::MAX),
         };
         let at = bytes.start as u64 + within;
-        cluster.world.flip(&file, at..at + len, bits).ok()?;
+        cluster.world.flip_bits(&file, at..at + len, bits).ok()?;
         let what =
             format!("offsets {:?} at byte {at} of {}", batch.offsets, file.file_name()?.display());
         self.replicas.insert(batch.log, replicas_of(cluster, batch.log));
@@ -81,15 +83,15 @@ impl Corruption {
 
     /// Stops tracking a corrupt batch once its replica is repaired and in the ISR, or was
     /// reassigned and removed. A broker that is down keeps its log, and may be assigned it again.
-    pub fn review(&mut self, cluster: &Cluster) {
+    pub fn forget_repaired(&mut self, cluster: &Cluster) {
         self.batches.retain_mut(|batch| {
-            let in_sync = cluster.metadata.with(|image| {
+            let in_sync = cluster.metadata.with_image(|image| {
                 let state = image.partition(image.topic_names.get(&batch.log.0)?, batch.log.1)?;
                 let broker = id_of(batch.node);
                 state.replicas.contains(&broker).then(|| state.isr.contains(&broker))
             });
             batch.is_assigned = in_sync.is_some();
-            let directory = cluster.replica(batch.node, &batch.partition);
+            let directory = cluster.replica_directory(batch.node, &batch.partition);
             match in_sync {
                 Some(in_sync) => !(in_sync && is_intact(&directory)),
                 None => !replicas_of(cluster, batch.log).is_empty() && !is_intact(&directory),
@@ -100,15 +102,20 @@ impl Corruption {
     /// Returns the partitions in which a fault or reassignment has just removed the last intact
     /// copy of a corrupt batch. The check runs only after those events, so that a broker that
     /// itself deletes the last intact copy is still reported as a bug.
-    pub fn unrepairable(&mut self, cluster: &Cluster, after_fault: bool) -> Vec<(LogId, String)> {
+    pub fn unrepairable_partitions(
+        &mut self,
+        cluster: &Cluster,
+        after_fault: bool,
+    ) -> Vec<(LogId, String)> {
         let mut found = Vec::new();
         for batch in self.batches.iter().filter(|it| it.is_assigned) {
             let is_due =
                 after_fault || self.replicas[&batch.log] != replicas_of(cluster, batch.log);
-            let is_corrupt = || !is_intact(&cluster.replica(batch.node, &batch.partition));
+            let is_corrupt =
+                || !is_intact(&cluster.replica_directory(batch.node, &batch.partition));
             // The offset below which compaction has removed tombstones. A replica that missed one
             // of them cannot serve a repair, because it could bring back deleted keys.
-            let purged = || purged_offset(&cluster.replica(batch.node, &batch.partition));
+            let purged = || purged_offset(&cluster.replica_directory(batch.node, &batch.partition));
             if is_due && !self.has_intact_copy(cluster, batch, purged()) && is_corrupt() {
                 found.push((batch.log, batch.partition.topic.clone()));
             }
@@ -119,7 +126,7 @@ impl Corruption {
 
     /// The partition and broker of each injected corruption that is not repaired yet. Skips brokers
     /// that are no longer in the partition's replica assignment.
-    pub fn remaining(&self) -> impl Iterator<Item = (LogId, &Partition, i32)> {
+    pub fn unrepaired(&self) -> impl Iterator<Item = (LogId, &Partition, i32)> {
         self.batches
             .iter()
             .filter(|it| it.is_assigned)
@@ -131,8 +138,9 @@ impl Corruption {
     fn has_intact_copy(&self, cluster: &Cluster, batch: &CorruptBatch, purged: i64) -> bool {
         let nodes = replicas_of(cluster, batch.log).into_iter().map(|id| id as usize - 1);
         nodes.filter(|node| *node != batch.node).any(|node| {
-            let is_corrupt = self.batches.iter().any(|it| it.node == node && it.may_hide(batch));
-            let directory = cluster.replica(node, &batch.partition);
+            let is_corrupt =
+                self.batches.iter().any(|it| it.node == node && it.blocks_repair_of(batch));
+            let directory = cluster.replica_directory(node, &batch.partition);
             let end_min = if purged_offset(&directory) < purged { purged } else { 0 };
             let stored = stored_batches(segments_in(&directory));
             // Require only that the log reaches the batch's end: compaction may have removed the
@@ -152,7 +160,7 @@ impl CorruptBatch {
 
     /// Whether this corrupt batch, with its adjacent offset gaps, overlaps `other`. If so, this
     /// batch's replica cannot be used to repair `other`.
-    fn may_hide(&self, other: &Self) -> bool {
+    fn blocks_repair_of(&self, other: &Self) -> bool {
         self.log == other.log && intersect(&self.extent, &other.offsets)
     }
 }
@@ -163,7 +171,7 @@ fn intersect(a: &Range<i64>, b: &Range<i64>) -> bool {
 
 /// The offset range of batch `stored[index]`, widened by the offset gaps on both sides. `corrupt`
 /// yields the base offsets of corrupt batches, which are not in `stored`.
-fn extent(
+fn offset_range_with_gaps(
     directory: &Path,
     stored: &[StoredBatch],
     index: usize,
@@ -180,7 +188,7 @@ fn extent(
 }
 
 fn replicas_of(cluster: &Cluster, (topic, index): LogId) -> BrokerIds {
-    cluster.metadata.with(|image| {
+    cluster.metadata.with_image(|image| {
         let state = image.topic_names.get(&topic).and_then(|it| image.partition(it, index));
         state.map(|it| it.replicas.clone()).unwrap_or_default()
     })

@@ -17,7 +17,7 @@ use crate::judge::{LogId, syncs_every_record};
 const DEFAULT_MIN_ISR: usize = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Loss {
+pub enum LossKind {
     /// The process exited without losing any written data.
     Crash,
     /// The replica has its records, but may be unable to read some of them.
@@ -27,9 +27,9 @@ pub enum Loss {
     Disk,
 }
 
-struct Event {
+struct LossEvent {
     broker: i32,
-    loss: Loss,
+    loss: LossKind,
     /// The broker's incarnation id at the time of the failure. A registration with a different id
     /// shows that the broker has restarted.
     incarnation: Option<Uuid>,
@@ -37,15 +37,15 @@ struct Event {
 
 /// The failures of each partition's replicas since its ISR was last full.
 #[derive(Default)]
-pub struct Losses(BTreeMap<LogId, Vec<Event>>);
+pub struct LossTracker(BTreeMap<LogId, Vec<LossEvent>>);
 
-impl Losses {
+impl LossTracker {
     /// Records a replica failure of kind `loss` for every partition on `broker`, which is stopping.
-    pub fn note(&mut self, image: &ClusterImage, broker: i32, loss: Loss) {
+    pub fn record(&mut self, image: &ClusterImage, broker: i32, loss: LossKind) {
         let incarnation = image.brokers.get(&broker).map(|it| it.incarnation);
         for partition in image.partitions_on(broker) {
             if let Some(topic) = image.topics.get(&partition.id.topic) {
-                let event = Event { broker, loss, incarnation };
+                let event = LossEvent { broker, loss, incarnation };
                 self.0.entry((topic.id, partition.id.partition)).or_default().push(event);
             }
         }
@@ -54,7 +54,7 @@ impl Losses {
     /// Stops tracking partitions that have recovered, and returns those that have lost more data
     /// than the durability guarantee covers. `unreadable` lists the brokers whose replica of a
     /// partition is corrupt or in a missing directory.
-    pub fn review(
+    pub fn find_excessive_losses(
         &mut self,
         history: &History,
         image: &ClusterImage,
@@ -64,17 +64,21 @@ impl Losses {
         self.0.retain(|id, events| {
             let partition = image.topic_names.get(&id.0).and_then(|it| image.partition(it, id.1));
             let Some(partition) = partition else { return false };
-            let is_back = |event: &Event| {
+            let is_back = |event: &LossEvent| {
                 event.incarnation.is_none()
                     || image.brokers.get(&event.broker).map(|it| it.incarnation)
                         != event.incarnation
             };
             for broker in unreadable(*id).into_iter().filter(|it| partition.replicas.contains(it)) {
-                if !events.iter().any(|it| (it.broker, it.loss) == (broker, Loss::Unreadable)) {
-                    events.push(Event { broker, loss: Loss::Unreadable, incarnation: None });
+                if !events.iter().any(|it| (it.broker, it.loss) == (broker, LossKind::Unreadable)) {
+                    events.push(LossEvent {
+                        broker,
+                        loss: LossKind::Unreadable,
+                        incarnation: None,
+                    });
                 }
             }
-            if exceeds_the_model(history, image, partition, events) {
+            if exceeds_failure_model(history, image, partition, events) {
                 exposed.push(*id);
             }
             let is_complete =
@@ -85,17 +89,17 @@ impl Losses {
     }
 }
 
-fn exceeds_the_model(
+fn exceeds_failure_model(
     history: &History,
     image: &ClusterImage,
     partition: &Partition,
-    events: &[Event],
+    events: &[LossEvent],
 ) -> bool {
     let topic = &partition.id.topic;
-    let loses_records = |event: &Event| match event.loss {
-        Loss::Crash | Loss::Unreadable => false,
-        Loss::Power => !syncs_every_record(history, topic),
-        Loss::Disk => true,
+    let loses_records = |event: &LossEvent| match event.loss {
+        LossKind::Crash | LossKind::Unreadable => false,
+        LossKind::Power => !syncs_every_record(history, topic),
+        LossKind::Disk => true,
     };
     if !events.iter().any(loses_records) {
         return false;
@@ -106,8 +110,9 @@ fn exceeds_the_model(
         && history.level.is_none()
         && history.setting("janus.unclean.recovery.timeout.ms") != Some("0")
         && !history.allows_unclean_election(topic);
-    let counts =
-        |event: &&Event| loses_records(event) || event.loss == Loss::Unreadable || !compares_logs;
+    let counts = |event: &&LossEvent| {
+        loses_records(event) || event.loss == LossKind::Unreadable || !compares_logs
+    };
     let brokers: BTreeSet<i32> = events.iter().filter(counts).map(|it| it.broker).collect();
 
     let configs = image.configs.get(&ConfigResource::Topic(topic.clone()));

@@ -16,14 +16,14 @@ use std::rc::Rc;
 
 use metadata::ClusterImage;
 
-use self::losses::Loss;
+use self::losses::LossKind;
 use self::operator::Incident;
-use self::storage::{Storage, TRIGGER_WINDOW};
-use crate::cluster::{Backup, Cluster, IsrRemoval, Layout, id_of, ports_of};
+use self::storage::{StorageFaults, TRIGGER_WINDOW};
+use crate::cluster::{Backup, Cluster, ClusterLayout, IsrRemoval, id_of, listener_ports_for};
 use crate::history::{
-    Fault, FaultKind, History, Kind, Machine, Operation, OperatorFault, Partition,
+    Fault, FaultKind, History, Machine, MachineRole, Operation, OperatorFault, Partition,
 };
-use crate::judge::{Evidence, check_last_copies, now};
+use crate::judge::{CheckerEvidence, check_committed_records_on_disk, now};
 use crate::kernel::{ConnectionDelay, DiskFaults, MILLISECOND, NodeId, SECOND, Time};
 use crate::system_calls::kernel;
 use crate::world::World;
@@ -46,7 +46,7 @@ const SKIPPED: &str = "; skipped: ";
 const RETRY: Time = 100 * MILLISECOND;
 
 #[derive(Default)]
-pub struct Faults {
+pub struct FaultInjector {
     /// Pending faults, ordered by start time.
     coming: VecDeque<(Time, Fault)>,
     active: Vec<(Time, FaultKind)>,
@@ -78,12 +78,12 @@ pub struct Faults {
     /// The feature level of servers that are not upgraded.
     old_level: Option<i16>,
     incident: Incident,
-    storage: Storage,
+    storage: StorageFaults,
     /// When a fault other than a log directory fault was last active.
     pub last_general_fault: Time,
 }
 
-impl Faults {
+impl FaultInjector {
     /// Schedules the faults of `history`. `foreign` holds another cluster's disks, if a fault needs
     /// them.
     pub fn new(history: &Rc<History>, began: Time, foreign: Option<Backup>) -> Self {
@@ -105,24 +105,29 @@ impl Faults {
             coming: coming.into(),
             old_level: history.level,
             incident: Incident::new(history, foreign),
-            storage: Storage::new(history.clone()),
+            storage: StorageFaults::new(history.clone()),
             ..Self::default()
         }
     }
 
-    /// When to call [`Faults::advance`] again.
-    pub fn next(&self) -> Option<Time> {
+    /// When to call [`FaultInjector::advance`] again.
+    pub fn next_deadline(&self) -> Option<Time> {
         let begins = self.coming.front().map(|(at, _)| *at);
         self.active.iter().map(|(until, _)| *until).chain(begins).min()
     }
 
-    pub fn are_over(&self) -> bool {
+    pub fn is_finished(&self) -> bool {
         self.coming.is_empty() && self.active.is_empty() && !self.incident.is_open()
     }
 
     /// Whether the cluster is healthy: every ISR is full, and every broker is unfenced in its
     /// current incarnation.
-    pub fn is_whole(&self, image: &ClusterImage, brokers: usize, evidence: &Evidence) -> bool {
+    pub fn is_cluster_healthy(
+        &self,
+        image: &ClusterImage,
+        brokers: usize,
+        evidence: &CheckerEvidence,
+    ) -> bool {
         if self.incident.is_open() {
             return false;
         }
@@ -141,15 +146,16 @@ impl Faults {
     }
 
     /// Ends and starts the faults that are due.
-    pub fn advance(&mut self, cluster: &mut Cluster, evidence: &mut Evidence) {
+    pub fn advance(&mut self, cluster: &mut Cluster, evidence: &mut CheckerEvidence) {
         let now = cluster.world.now();
-        self.review_losses(cluster, evidence);
+        self.handle_excessive_losses(cluster, evidence);
         self.take_power_cuts(cluster, evidence);
-        self.review_losses(cluster, evidence);
-        let is_whole =
-            cluster.metadata.with(|image| self.is_whole(image, cluster.layout.brokers, evidence));
+        self.handle_excessive_losses(cluster, evidence);
+        let is_whole = cluster
+            .metadata
+            .with_image(|image| self.is_cluster_healthy(image, cluster.layout.brokers, evidence));
         if is_whole {
-            cluster.metadata.with(|image| evidence.end_exposure(image));
+            cluster.metadata.with_image(|image| evidence.resume_durability_checks(image));
             (self.stopped, self.lossy, self.old_incarnations) = Default::default();
             // Count the cluster as recovered only after one fault-free second, so that a broker
             // that missed a topic's creation can catch up.
@@ -165,7 +171,7 @@ impl Faults {
                 self.silence_ended_at = Some(now);
             }
         }
-        self.restart(now, cluster, evidence);
+        self.schedule_restarts(now, cluster, evidence);
         // Remove faults from `active` one at a time, because ending an `OperatorFault` inspects the
         // faults that are still active.
         while let Some(index) = self.active.iter().position(|(until, _)| *until <= now) {
@@ -173,7 +179,7 @@ impl Faults {
             match self.end(&fault, cluster) {
                 true => {
                     self.newest = None;
-                    evidence.tell("fault", format!("{fault}: ended"));
+                    evidence.log_event("fault", format!("{fault}: ended"));
                 }
                 // Retry later: the process is still shutting down, or blocked on its disk.
                 false => self.active.push((until.max(now) + RETRY, fault)),
@@ -190,7 +196,7 @@ impl Faults {
                 }
                 continue;
             }
-            if !concerns(&fault.what, &cluster.layout) {
+            if !applies_to_layout(&fault.what, &cluster.layout) {
                 continue;
             }
             if !self.is_allowed(&fault.what, &cluster.layout) {
@@ -200,41 +206,41 @@ impl Faults {
             }
             let Fault { lasts_ms, what, .. } = fault;
             self.disturbed_since.get_or_insert(now);
-            if silences(&what) {
+            if can_block_replication(&what) {
                 self.unheard_since.get_or_insert(now);
             }
             self.newest = Some((what.clone(), now));
             let lasts = lasts_ms * MILLISECOND;
-            if self.storage.history.overlap && may_destroy(&what) {
+            if self.storage.history.overlap && may_destroy_data(&what) {
                 // Check for lost records before injecting the fault, which could mask a loss that a
                 // broker has already caused.
-                check_last_copies(&self.storage.history, cluster, evidence);
+                check_committed_records_on_disk(&self.storage.history, cluster, evidence);
             }
             let detail = self.begin(&what, now + lasts, cluster, evidence);
-            evidence.tell("fault", format!("{what}, for {lasts_ms} ms{detail}"));
+            evidence.log_event("fault", format!("{what}, for {lasts_ms} ms{detail}"));
             let is_trigger = matches!(what, FaultKind::PowerCutDuring { .. });
             if !is_trigger && !detail.starts_with(SKIPPED) {
-                self.count(&what, evidence);
+                self.record_coverage(&what, evidence);
             }
             self.active.push((now + if is_trigger { TRIGGER_WINDOW } else { lasts }, what));
-            self.review_losses(cluster, evidence);
+            self.handle_excessive_losses(cluster, evidence);
         }
         self.restart_repaired_brokers(cluster, evidence);
         self.advance_incident(cluster, evidence);
-        if self.active.iter().any(|(_, it)| !is_of_directory(it)) {
+        if self.active.iter().any(|(_, it)| !is_log_dir_fault(it)) {
             self.last_general_fault = now;
         }
         match self.active.is_empty() && !self.incident.is_open() {
             true => drop(evidence.calm_since.get_or_insert(now)),
             false => evidence.calm_since = None,
         }
-        if self.are_over() {
+        if self.is_finished() {
             evidence.faults_ended.get_or_insert(now);
         }
     }
 
     /// Adds a started fault, and the faults that it overlaps with, to the coverage statistics.
-    fn count(&self, what: &FaultKind, evidence: &mut Evidence) {
+    fn record_coverage(&self, what: &FaultKind, evidence: &mut CheckerEvidence) {
         let unrepaired = self.corrupt_brokers().next().map(|_| "corrupt".to_owned());
         let active = self.active.iter().map(|it| &it.1);
         let active = active.filter(|it| !matches!(it, FaultKind::PowerCutDuring { .. }));
@@ -243,7 +249,7 @@ impl Faults {
 
     /// Whether the faults justify an ISR shrink: the follower may have lagged for `lag_max`, or may
     /// not have reached its leader for a session timeout.
-    pub fn explain_isr_removal(&self, removal: &IsrRemoval, lag_max: Time) -> bool {
+    pub fn justifies_isr_removal(&self, removal: &IsrRemoval, lag_max: Time) -> bool {
         let IsrRemoval { at, elected_at, broker, incarnation, .. } = *removal;
         self.bad_disks.contains(&broker)
             // Allow the shrink if the follower has been down for a session timeout, with no
@@ -264,19 +270,19 @@ impl Faults {
 
     /// The latest fault and its start time, if it began more than the duration `time` ago and no
     /// fault has ended since.
-    pub fn newest_for(&self, time: Time) -> Option<(&FaultKind, Time)> {
+    pub fn latest_fault_older_than(&self, time: Time) -> Option<(&FaultKind, Time)> {
         let (fault, since) = self.newest.as_ref().filter(|_| !self.incident.is_open())?;
         (now() > since + time).then_some((fault, *since))
     }
 
     /// Whether the cluster was healthy until the fault that began at `since`.
-    pub fn was_well_until(&self, since: Time) -> bool {
+    pub fn was_healthy_until(&self, since: Time) -> bool {
         self.disturbed_since == Some(since)
     }
 
-    fn is_allowed(&self, fault: &FaultKind, layout: &Layout) -> bool {
-        let subject = subject_of(fault, layout);
-        let meets = |(_, other): &(Time, FaultKind)| subject_of(other, layout) == subject;
+    fn is_allowed(&self, fault: &FaultKind, layout: &ClusterLayout) -> bool {
+        let subject = affected_resource(fault, layout);
+        let meets = |(_, other): &(Time, FaultKind)| affected_resource(other, layout) == subject;
         let overlaps = self.storage.history.overlap;
         let within_the_model = match fault {
             FaultKind::Corrupt { .. } => return true,
@@ -295,20 +301,20 @@ impl Faults {
         what: &FaultKind,
         until: Time,
         cluster: &mut Cluster,
-        evidence: &mut Evidence,
+        evidence: &mut CheckerEvidence,
     ) -> String {
         let layout = cluster.layout.clone();
         let place = |place: &Machine| node_of(*place, &layout);
         match what {
             FaultKind::Kill(at) => {
                 let node = place(at);
-                self.stops(node, cluster);
+                self.record_broker_stop(node, cluster);
                 cluster.kill(node);
             }
             FaultKind::PowerCut(at) => {
                 let node = place(at);
-                self.stops(node, cluster);
-                let is_needed = cluster.metadata.with(|image| {
+                self.record_broker_stop(node, cluster);
+                let is_needed = cluster.metadata.with_image(|image| {
                     image.partitions.values().any(|it| it.replicas == [id_of(node)].into())
                 });
                 if is_needed && !self.storage.history.overlap {
@@ -316,13 +322,13 @@ impl Faults {
                     return "; killed instead: a partition has no other replica".to_owned();
                 }
                 self.lossy |= matches!(at, Machine::Broker(_));
-                self.storage.note(cluster, node, Loss::Power);
+                self.storage.record_loss(cluster, node, LossKind::Power);
                 return format!("; {} bytes were not synced", cluster.cut_power(node));
             }
             FaultKind::Damage { of, on } => {
                 let node = place(on);
-                let is_only_one = cluster.metadata.with(|image| replicas(image, of)) < 2;
-                self.stops(node, cluster);
+                let is_only_one = cluster.metadata.with_image(|image| replica_count(image, of)) < 2;
+                self.record_broker_stop(node, cluster);
                 cluster.kill(node);
                 let mut logs = evidence.logs.values().filter(|it| it.partition == *of);
                 let now = cluster.world.now();
@@ -341,15 +347,15 @@ impl Faults {
                 }
                 self.lossy = true;
                 if !is_only_one {
-                    self.storage.note(cluster, node, Loss::Disk);
+                    self.storage.record_loss(cluster, node, LossKind::Disk);
                 }
                 evidence.damaged.insert(id_of(node));
                 self.bad_disks.insert(id_of(node));
                 if is_only_one {
                     evidence.beyond_the_model.insert(of.topic.clone());
                 }
-                let directory = cluster.replica(node, of);
-                return match damage(&mut cluster.world, &directory) {
+                let directory = cluster.replica_directory(node, of);
+                return match corrupt_largest_segment(&mut cluster.world, &directory) {
                     Some(damaged) => format!("; {damaged}"),
                     None => "; no data to corrupt".into(),
                 };
@@ -371,20 +377,20 @@ impl Faults {
             }
             FaultKind::Terminate(at) | FaultKind::Upgrade(at) | FaultKind::Downgrade(at) => {
                 let node = place(at);
-                self.stops(node, cluster);
+                self.record_broker_stop(node, cluster);
                 cluster.terminate(node);
             }
             FaultKind::Freeze(at) => cluster.freeze(place(at), true),
-            FaultKind::Cut { from, to } => cluster.world.cut(place(from), place(to)),
+            FaultKind::Cut { from, to } => cluster.world.partition_link(place(from), place(to)),
             FaultKind::Isolate { of, from } => {
                 let node = place(of);
                 let others = match from {
-                    Kind::Brokers => layout.broker_nodes(),
-                    Kind::Controllers => layout.controller_nodes(),
+                    MachineRole::Brokers => layout.broker_nodes(),
+                    MachineRole::Controllers => layout.controller_nodes(),
                 };
                 for other in others.filter(|other| *other != node) {
-                    cluster.world.cut(node, other);
-                    cluster.world.cut(other, node);
+                    cluster.world.partition_link(node, other);
+                    cluster.world.partition_link(other, node);
                 }
             }
             FaultKind::DelayConnections(it) => cluster.world.delay_connections(ConnectionDelay {
@@ -392,10 +398,10 @@ impl Faults {
                 api_key: it.api as i16,
                 responses: it.responses,
                 server: it.on.as_ref().map(place),
-                ports: ports_of(it.api, it.responses),
+                ports: listener_ports_for(it.api, it.responses),
                 until,
             }),
-            FaultKind::Losses { per_mille } => cluster.world.lose_packets(*per_mille),
+            FaultKind::Losses { per_mille } => cluster.world.set_packet_loss(*per_mille),
             FaultKind::Delays { up_to_ms } => {
                 cluster.world.set_latency((LATENCY.0, up_to_ms * MILLISECOND));
             }
@@ -419,7 +425,7 @@ impl Faults {
                 cluster.world.set_disk_faults(place(of), faults);
             }
             FaultKind::Unreadable { of, on } => {
-                let unreadable = Some(cluster.replica(place(on), of));
+                let unreadable = Some(cluster.replica_directory(place(on), of));
                 cluster.unreadable_replicas.extend(unreadable.clone());
                 let faults = DiskFaults { unreadable, ..DiskFaults::default() };
                 self.bad_disks.insert(id_of(place(on)));
@@ -441,7 +447,7 @@ impl Faults {
             | FaultKind::Downgrade(at)
             | FaultKind::Damage { on: at, .. } => {
                 let node = place(at);
-                if cluster.world.runs(node) {
+                if cluster.world.is_running(node) {
                     return false;
                 }
                 match what {
@@ -464,7 +470,7 @@ impl Faults {
             | FaultKind::Settle => {
                 self.end_storage_fault(what, cluster);
             }
-            FaultKind::Losses { .. } => cluster.world.lose_packets(0),
+            FaultKind::Losses { .. } => cluster.world.set_packet_loss(0),
             FaultKind::Delays { .. } => cluster.world.set_latency(LATENCY),
             FaultKind::Clock { of, ahead_ms } => {
                 cluster.world.move_wall_clock(place(of), -ahead_ms)
@@ -479,7 +485,7 @@ impl Faults {
                 }
                 // Keep the fault active while the node waits for its disk: slow writes may have
                 // advanced its clock past the end of the fault.
-                return kernel(|it| it.is_busy(place(of))) != Some(true);
+                return kernel(|it| it.is_blocked_on_disk(place(of))) != Some(true);
             }
         }
         true
@@ -487,13 +493,14 @@ impl Faults {
 
     /// Records that a broker has stopped, with its incarnation id. The cluster does not count as
     /// healthy until that broker has registered again.
-    fn stops(&mut self, node: NodeId, cluster: &Cluster) {
+    fn record_broker_stop(&mut self, node: NodeId, cluster: &Cluster) {
         if cluster.layout.broker_nodes().contains(&node) {
             let id = id_of(node);
-            let incarnation =
-                cluster.metadata.with(|image| image.brokers.get(&id).map(|it| it.incarnation));
+            let incarnation = cluster
+                .metadata
+                .with_image(|image| image.brokers.get(&id).map(|it| it.incarnation));
             self.stopped.insert(id);
-            self.storage.note(cluster, node, Loss::Crash);
+            self.storage.record_loss(cluster, node, LossKind::Crash);
             if let Some(incarnation) = incarnation {
                 self.stopped_at.entry(incarnation).or_insert(cluster.world.now());
             }
@@ -502,7 +509,12 @@ impl Faults {
     }
 
     /// Schedules a restart for each process that exited unexpectedly.
-    fn restart(&mut self, now: Time, cluster: &mut Cluster, evidence: &mut Evidence) {
+    fn schedule_restarts(
+        &mut self,
+        now: Time,
+        cluster: &mut Cluster,
+        evidence: &mut CheckerEvidence,
+    ) {
         let brokers = (1..=cluster.layout.brokers).map(Machine::Broker);
         for place in brokers.chain((1..=cluster.layout.controllers).map(Machine::Controller)) {
             let node = node_of(place, &cluster.layout);
@@ -514,10 +526,10 @@ impl Faults {
                 // register.
                 cluster.kill(node);
             }
-            if !cluster.world.runs(node) && !meant {
-                evidence.tell("fault", format!("{place} exited"));
-                self.incident.exited(node, cluster, evidence);
-                self.stops(node, cluster);
+            if !cluster.world.is_running(node) && !meant {
+                evidence.log_event("fault", format!("{place} exited"));
+                self.incident.handle_exit(node, cluster, evidence);
+                self.record_broker_stop(node, cluster);
                 self.active.push((now + RESTART_PAUSE_MS * MILLISECOND, FaultKind::Kill(place)));
             }
         }
@@ -543,7 +555,7 @@ fn kind_of(fault: &FaultKind) -> String {
     fault.to_string().split(' ').next().unwrap_or_default().to_owned()
 }
 
-fn may_destroy(fault: &FaultKind) -> bool {
+fn may_destroy_data(fault: &FaultKind) -> bool {
     matches!(
         fault,
         FaultKind::PowerCut(_)
@@ -554,7 +566,7 @@ fn may_destroy(fault: &FaultKind) -> bool {
     )
 }
 
-fn is_of_directory(fault: &FaultKind) -> bool {
+fn is_log_dir_fault(fault: &FaultKind) -> bool {
     matches!(
         fault,
         FaultKind::DiskSize { .. }
@@ -565,7 +577,7 @@ fn is_of_directory(fault: &FaultKind) -> bool {
 }
 
 /// Whether a fault can keep a running follower from fetching from a running leader.
-fn silences(fault: &FaultKind) -> bool {
+fn can_block_replication(fault: &FaultKind) -> bool {
     matches!(
         fault,
         FaultKind::Cut { .. }
@@ -580,7 +592,7 @@ fn silences(fault: &FaultKind) -> bool {
 }
 
 /// The resource and node that a fault affects. Faults on the same resource never overlap.
-fn subject_of(fault: &FaultKind, layout: &Layout) -> (&'static str, Option<NodeId>) {
+fn affected_resource(fault: &FaultKind, layout: &ClusterLayout) -> (&'static str, Option<NodeId>) {
     let (what, place) = match fault {
         FaultKind::Cut { .. } | FaultKind::Isolate { .. } => ("links", None),
         FaultKind::SwapAddresses(one, _) => ("addresses", Some(*one)),
@@ -601,7 +613,7 @@ fn subject_of(fault: &FaultKind, layout: &Layout) -> (&'static str, Option<NodeI
 }
 
 /// Whether a fault applies to this cluster, which may have no ZooKeeper servers.
-fn concerns(fault: &FaultKind, layout: &Layout) -> bool {
+fn applies_to_layout(fault: &FaultKind, layout: &ClusterLayout) -> bool {
     let is_there = |place: Machine| !matches!(place, Machine::Server(_)) || layout.servers > 0;
     match fault {
         FaultKind::Cut { from, to } | FaultKind::SwapAddresses(from, to) => {
@@ -613,7 +625,7 @@ fn concerns(fault: &FaultKind, layout: &Layout) -> bool {
 }
 
 /// The node id of a machine. Machine numbers beyond the cluster's size wrap around.
-fn node_of(place: Machine, layout: &Layout) -> NodeId {
+fn node_of(place: Machine, layout: &ClusterLayout) -> NodeId {
     match place {
         Machine::Broker(number) => (number - 1) % layout.brokers,
         Machine::Controller(number) => layout.brokers + (number - 1) % layout.controllers,
@@ -622,18 +634,18 @@ fn node_of(place: Machine, layout: &Layout) -> NodeId {
     }
 }
 
-fn replicas(image: &ClusterImage, of: &Partition) -> usize {
+fn replica_count(image: &ClusterImage, of: &Partition) -> usize {
     image.partition(&of.topic.as_str().into(), of.index).map_or(0, |it| it.replicas.len())
 }
 
 /// Corrupts a block in the middle of the largest segment in a partition's directory. Returns the
 /// location.
-fn damage(world: &mut World, directory: &Path) -> Option<String> {
+fn corrupt_largest_segment(world: &mut World, directory: &Path) -> Option<String> {
     let files = std::fs::read_dir(directory).ok()?.flatten().map(|it| it.path());
     let logs = files.filter(|it| it.extension().is_some_and(|it| it == "log"));
     let sizes = logs.filter_map(|path| Some((path.metadata().ok()?.len(), path)));
     let (length, file) = sizes.max().filter(|(length, _)| *length > 0)?;
     let middle = length / 2;
-    world.damage(&file, middle..middle + DAMAGED_BYTES).ok()?;
+    world.corrupt_bytes(&file, middle..middle + DAMAGED_BYTES).ok()?;
     Some(format!("{DAMAGED_BYTES} bytes at {middle} of {}", file.file_name()?.display()))
 }

@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 
 use metadata::{ClusterImage, Position, unclean_recovery};
 
-use super::losses::Loss;
-use super::{Faults, node_of, process_of};
+use super::losses::LossKind;
+use super::{FaultInjector, node_of, process_of};
 use crate::client::Runbook;
 use crate::cluster::{Backup, Cluster, Mode, id_of};
-use crate::history::{Contents, Disks, FaultKind, History, Machine, OperatorFault};
-use crate::judge::{Evidence, now};
+use crate::history::{AffectedDisks, DiskContents, FaultKind, History, Machine, OperatorFault};
+use crate::judge::{CheckerEvidence, now};
 use crate::kernel::{MILLISECOND, NodeId, SECOND, Time};
 use crate::system_calls::kernel;
 
@@ -26,7 +26,7 @@ const READS_LOGS_AFTER: Time = 10 * SECOND;
 const RUNBOOK_TIMEOUT: Time = 120 * SECOND;
 
 /// Why a fault does not apply to this cluster.
-type Skipped = &'static str;
+type SkipReason = &'static str;
 
 #[derive(Default)]
 pub(super) struct Incident {
@@ -78,28 +78,39 @@ impl Incident {
 
     /// Handles a server's exit: if it is a controller with a corrupt raft log, gives it an empty
     /// disk, as the recovery runbook prescribes.
-    pub(super) fn exited(&mut self, node: NodeId, cluster: &Cluster, evidence: &mut Evidence) {
+    pub(super) fn handle_exit(
+        &mut self,
+        node: NodeId,
+        cluster: &Cluster,
+        evidence: &mut CheckerEvidence,
+    ) {
         if self.corrupt.remove(&node) {
-            evidence.tell("operator", format!("formatted a new disk for node {}", id_of(node)));
+            evidence
+                .log_event("operator", format!("formatted a new disk for node {}", id_of(node)));
             cluster.wipe(node);
         }
     }
 }
 
-impl Faults {
+impl FaultInjector {
     /// Takes the recovery runbook that the simulated operator should start now, if any.
     pub fn take_runbook(&mut self) -> Option<Runbook> {
         self.incident.due.take()
     }
 
-    pub(super) fn advance_incident(&mut self, cluster: &mut Cluster, evidence: &mut Evidence) {
+    pub(super) fn advance_incident(
+        &mut self,
+        cluster: &mut Cluster,
+        evidence: &mut CheckerEvidence,
+    ) {
         let is_idle = self.active.is_empty() && now() > self.incident.last_fault + READS_LOGS_AFTER;
         if self.incident.stage == Stage::Repairing && is_idle {
-            self.choose_among_two_logs(cluster, evidence);
+            self.resolve_duplicate_logs(cluster, evidence);
         }
         evidence.missing_directory.clone_from(&cluster.missing_directory);
         let incident = &mut self.incident;
-        let is_busy = incident.due.is_some() || cluster.world.runs(cluster.layout.operator_node());
+        let is_busy =
+            incident.due.is_some() || cluster.world.is_running(cluster.layout.operator_node());
         if !self.active.is_empty() {
             incident.last_fault = now();
         }
@@ -120,7 +131,7 @@ impl Faults {
                     "the runbook did not restore the cluster within {} s",
                     RUNBOOK_TIMEOUT / SECOND
                 );
-                evidence.object("runbook", "operator", what);
+                evidence.report_violation("runbook", "operator", what);
             }
             _ => {}
         }
@@ -129,7 +140,7 @@ impl Faults {
     /// If a partition's only replica exists in both log directories of its broker, renames one of
     /// the two logs with a `-stray` suffix, as an operator would. The partition is offline until
     /// then.
-    fn choose_among_two_logs(&mut self, cluster: &mut Cluster, evidence: &mut Evidence) {
+    fn resolve_duplicate_logs(&mut self, cluster: &mut Cluster, evidence: &mut CheckerEvidence) {
         let image = cluster.metadata.image();
         for partition in image.partitions.values() {
             let ([broker], Some(topic)) =
@@ -144,8 +155,12 @@ impl Faults {
             self.kill_until(&[Machine::Broker(*broker as usize)], now() + RESTART, cluster);
             std::fs::rename(&second, second.with_file_name(format!("{name}.0-stray")))
                 .expect("the log exists");
-            evidence.tell("operator", format!("made {} a stray", second.display()));
-            evidence.expose(&self.storage.history, (topic.id, partition.id.partition), &topic.name);
+            evidence.log_event("operator", format!("made {} a stray", second.display()));
+            evidence.suspend_durability_check(
+                &self.storage.history,
+                (topic.id, partition.id.partition),
+                &topic.name,
+            );
         }
     }
 
@@ -166,8 +181,8 @@ impl Faults {
         fault: OperatorFault,
         until: Time,
         cluster: &mut Cluster,
-        evidence: &mut Evidence,
-    ) -> Result<(), Skipped> {
+        evidence: &mut CheckerEvidence,
+    ) -> Result<(), SkipReason> {
         if fault == OperatorFault::Backup {
             self.incident.backup = Some(cluster.backup());
             self.incident.export = Some(cluster.metadata.export());
@@ -179,19 +194,22 @@ impl Faults {
             return Err("memory mode has no persistent store and no recovery");
         }
         let has_only_replica = |id| {
-            cluster.metadata.with(|image| image.partitions.values().any(|it| *it.replicas == [id]))
+            cluster
+                .metadata
+                .with_image(|image| image.partitions.values().any(|it| *it.replicas == [id]))
         };
         let overlaps = self.storage.history.overlap;
         if is_permanent && !overlaps && broker.is_some_and(has_only_replica) {
             return Err("a partition has no other replica");
         }
         let is_trusted = self.incident.unclean_recovery_disabled
-            || cluster.metadata.with(ClusterImage::level) < unclean_recovery::LEVEL;
-        if let OperatorFault::Replace { disks: Disks::Of(on), with: Contents::Backup } = fault
+            || cluster.metadata.with_image(ClusterImage::level) < unclean_recovery::LEVEL;
+        if let OperatorFault::Replace { disks: AffectedDisks::Of(on), with: DiskContents::Backup } =
+            fault
             && is_trusted
             && !overlaps
             && broker.is_some()
-            && is_only_witness(node_of(on, &cluster.layout), cluster)
+            && is_sole_high_watermark_holder(node_of(on, &cluster.layout), cluster)
         {
             return Err("no other replica knows that the newest records are committed");
         }
@@ -200,16 +218,16 @@ impl Faults {
         let runbook = &mut self.incident.runbook;
         match broker {
             Some(broker) => {
-                let has_other_logs = matches!(fault, OperatorFault::Replace { with, .. } | OperatorFault::Exchange { with, .. } if with != Contents::Empty);
+                let has_other_logs = matches!(fault, OperatorFault::Replace { with, .. } | OperatorFault::Exchange { with, .. } if with != DiskContents::Empty);
                 evidence.unverified_disk |= has_other_logs && is_trusted;
                 evidence.outdated_disk |=
-                    matches!(fault, OperatorFault::Replace { with: Contents::Backup, .. });
+                    matches!(fault, OperatorFault::Replace { with: DiskContents::Backup, .. });
                 runbook.directory_was_missing |= matches!(
                     fault,
                     OperatorFault::MissingDirectory { .. } | OperatorFault::FailedDirectory { .. }
                 );
                 if is_permanent {
-                    self.storage.note(cluster, broker as usize - 1, Loss::Disk);
+                    self.storage.record_loss(cluster, broker as usize - 1, LossKind::Disk);
                 }
                 self.lossy = true;
                 self.bad_disks.insert(broker);
@@ -220,7 +238,7 @@ impl Faults {
                 // Count even a temporary disk swap as metadata loss if the cluster can switch
                 // modes: a mode switch may move the metadata onto the temporary disks, which are
                 // removed afterwards.
-                let is_lost = is_permanent || cluster.other_mode().is_some();
+                let is_lost = is_permanent || cluster.mode_switch_endpoints().is_some();
                 runbook.metadata_lost |= is_lost;
                 evidence.store_tampered = true;
                 evidence.metadata_lost |= is_lost;
@@ -234,29 +252,32 @@ impl Faults {
         fault: OperatorFault,
         until: Time,
         cluster: &mut Cluster,
-    ) -> Result<(), Skipped> {
+    ) -> Result<(), SkipReason> {
         let soon = now() + RESTART;
-        let never_switched = cluster.metadata.with(|image| image.mode.is_none());
+        let never_switched = cluster.metadata.with_image(|image| image.mode.is_none());
         match fault {
             OperatorFault::Backup => {}
             OperatorFault::Replace { disks, with } => {
-                self.replace(&servers_of(disks, cluster)?, with, until, cluster)?;
+                self.replace_disks(&servers_of(disks, cluster)?, with, until, cluster)?;
             }
             OperatorFault::Exchange { disks, with } => {
                 let (servers, own) = (servers_of(disks, cluster)?, cluster.backup());
-                self.replace(&servers, with, soon, cluster)?;
+                self.replace_disks(&servers, with, soon, cluster)?;
                 self.incident.displaced = Some((servers, Some(own)));
             }
             OperatorFault::WrongChroot
                 if cluster.first_mode == Mode::Zookeeper && never_switched =>
             {
-                let controllers = servers_of(Disks::Controllers, cluster)?;
+                let controllers = servers_of(AffectedDisks::Controllers, cluster)?;
                 self.kill_until(&controllers, soon, cluster);
                 cluster.wrong_chroot = true;
                 self.incident.displaced = Some((controllers, None));
             }
             OperatorFault::WrongChroot => {
-                let fault = OperatorFault::Exchange { disks: Disks::Store, with: Contents::Empty };
+                let fault = OperatorFault::Exchange {
+                    disks: AffectedDisks::Store,
+                    with: DiskContents::Empty,
+                };
                 self.inject(fault, until, cluster)?;
             }
             OperatorFault::CorruptLog(controller) => {
@@ -274,7 +295,7 @@ impl Faults {
                 cluster.delete_znodes(&format!("{chroot}/brokers/topics/{topic}"));
                 // Restart the controllers, which notice the deleted znodes only when they load the
                 // tree.
-                self.kill_until(&servers_of(Disks::Controllers, cluster)?, soon, cluster);
+                self.kill_until(&servers_of(AffectedDisks::Controllers, cluster)?, soon, cluster);
             }
             OperatorFault::MissingDirectory { number, on } => {
                 self.kill_until(&[on], soon, cluster);
@@ -284,7 +305,7 @@ impl Faults {
             }
             OperatorFault::FailedDirectory { number, on } => {
                 let directory = cluster.directory(node_of(on, &cluster.layout), number);
-                kernel(|it| it.volume(&directory).has_failed = true);
+                kernel(|it| it.log_dir_faults(&directory).has_failed = true);
                 (cluster.missing_directory, cluster.directory_has_failed) = (Some(directory), true);
                 self.incident.displaced = Some((vec![on], None));
             }
@@ -307,7 +328,7 @@ impl Faults {
         };
         self.kill_until(&servers, now() + RESTART, cluster);
         if let Some(directory) = cluster.missing_directory.take() {
-            kernel(|it| it.volume(&directory).has_failed = false);
+            kernel(|it| it.log_dir_faults(&directory).has_failed = false);
         }
         (cluster.wrong_chroot, cluster.directory_has_failed) = (false, false);
         if broker_of(fault).is_none() {
@@ -318,18 +339,20 @@ impl Faults {
         }
     }
 
-    fn replace(
+    fn replace_disks(
         &mut self,
         servers: &[Machine],
-        with: Contents,
+        with: DiskContents,
         until: Time,
         cluster: &mut Cluster,
-    ) -> Result<(), Skipped> {
+    ) -> Result<(), SkipReason> {
         self.kill_until(servers, until, cluster);
         let source = match with {
-            Contents::Empty => None,
-            Contents::Backup => Some(self.incident.backup.as_ref().ok_or("there is no backup")?),
-            Contents::Foreign => self.incident.foreign.as_ref(),
+            DiskContents::Empty => None,
+            DiskContents::Backup => {
+                Some(self.incident.backup.as_ref().ok_or("there is no backup")?)
+            }
+            DiskContents::Foreign => self.incident.foreign.as_ref(),
         };
         for node in servers.iter().map(|it| node_of(*it, &cluster.layout)) {
             match source {
@@ -345,7 +368,7 @@ impl Faults {
     pub(super) fn kill_until(&mut self, servers: &[Machine], until: Time, cluster: &mut Cluster) {
         for server in servers {
             let node = node_of(*server, &cluster.layout);
-            self.stops(node, cluster);
+            self.record_broker_stop(node, cluster);
             cluster.kill(node);
             let affects = |fault: &FaultKind| {
                 process_of(fault).is_some_and(|it| node_of(it, &cluster.layout) == node)
@@ -362,13 +385,13 @@ impl Faults {
 /// Whether, for some partition, only broker `node` has the latest high watermark and no running ISR
 /// member can take over. If that broker then leads with an older log and unclean recovery is off,
 /// its followers truncate committed records, as in Kafka.
-fn is_only_witness(node: NodeId, cluster: &Cluster) -> bool {
+fn is_sole_high_watermark_holder(node: NodeId, cluster: &Cluster) -> bool {
     let image = cluster.metadata.image();
     let others = || cluster.layout.broker_nodes().filter(|it| *it != node);
     image.partitions.values().any(|partition| {
         let Some(topic) = image.topics.get(&partition.id.topic) else { return false };
         let known = |node| cluster.high_watermark(node, topic.id, partition.id.partition);
-        let takes_over = |it| partition.isr.contains(&id_of(it)) && cluster.world.runs(it);
+        let takes_over = |it| partition.isr.contains(&id_of(it)) && cluster.world.is_running(it);
         others().all(|it| !takes_over(it) && known(it) < known(node))
     })
 }
@@ -387,8 +410,8 @@ fn is_temporary(fault: OperatorFault) -> bool {
 /// The broker whose data a fault affects, or `None` if the fault affects the metadata.
 fn broker_of(fault: OperatorFault) -> Option<Machine> {
     match fault {
-        OperatorFault::Replace { disks: Disks::Of(on), .. }
-        | OperatorFault::Exchange { disks: Disks::Of(on), .. }
+        OperatorFault::Replace { disks: AffectedDisks::Of(on), .. }
+        | OperatorFault::Exchange { disks: AffectedDisks::Of(on), .. }
         | OperatorFault::MissingDirectory { on, .. }
         | OperatorFault::FailedDirectory { on, .. } => {
             matches!(on, Machine::Broker(_)).then_some(on)
@@ -397,15 +420,17 @@ fn broker_of(fault: OperatorFault) -> Option<Machine> {
     }
 }
 
-fn servers_of(disks: Disks, cluster: &Cluster) -> Result<Vec<Machine>, Skipped> {
+fn servers_of(disks: AffectedDisks, cluster: &Cluster) -> Result<Vec<Machine>, SkipReason> {
     let layout = &cluster.layout;
     match disks {
-        Disks::Of(server) => Ok(vec![server]),
-        Disks::Store if cluster.chroot().is_some() => servers_of(Disks::Ensemble, cluster),
-        Disks::Store | Disks::Controllers => {
+        AffectedDisks::Of(server) => Ok(vec![server]),
+        AffectedDisks::Store if cluster.chroot().is_some() => {
+            servers_of(AffectedDisks::Ensemble, cluster)
+        }
+        AffectedDisks::Store | AffectedDisks::Controllers => {
             Ok((1..=layout.controllers).map(Machine::Controller).collect())
         }
-        Disks::Ensemble if layout.servers == 0 => Err("there is no ensemble"),
-        Disks::Ensemble => Ok((1..=layout.servers).map(Machine::Server).collect()),
+        AffectedDisks::Ensemble if layout.servers == 0 => Err("there is no ensemble"),
+        AffectedDisks::Ensemble => Ok((1..=layout.servers).map(Machine::Server).collect()),
     }
 }

@@ -6,12 +6,12 @@ use std::rc::Rc;
 
 use metadata::features::DATA_SAFETY;
 
-use super::corruption::Corruption;
-use super::losses::{Loss, Losses};
-use super::{Faults, node_of};
+use super::corruption::CorruptionInjector;
+use super::losses::{LossKind, LossTracker};
+use super::{FaultInjector, node_of};
 use crate::cluster::{Cluster, id_of};
 use crate::history::{FaultKind, History, Machine};
-use crate::judge::{Evidence, LogId, excuse_destroyed, now};
+use crate::judge::{CheckerEvidence, LogId, exempt_destroyed_records, now};
 use crate::kernel::{MILLISECOND, NodeId, PowerCutTrigger, SECOND, Time, used_bytes};
 use crate::logs;
 use crate::system_calls::kernel;
@@ -26,14 +26,14 @@ const SCRUB_MAX: Time = 15 * SECOND;
 const RESTART_AFTER: Time = 3 * SECOND;
 
 #[derive(Default)]
-pub(super) struct Storage {
+pub(super) struct StorageFaults {
     pub(super) history: Rc<History>,
-    losses: Losses,
-    corruption: Corruption,
+    losses: LossTracker,
+    corruption: CorruptionInjector,
     /// The power cuts that wait for a triggering broker activity: the node, and how long it stays
     /// down once the power is cut.
     armed: Vec<(NodeId, Time)>,
-    /// Whether a fault has destroyed data since the last call of `review_losses`.
+    /// Whether a fault has destroyed data since the last call of `handle_excessive_losses`.
     has_destroyed: bool,
     /// The partitions, as `TOPIC-INDEX`, that had an unclean election at feature level 1. That
     /// level does not persist unclean elections, so a follower that returns after a controller
@@ -43,31 +43,31 @@ pub(super) struct Storage {
     pub(super) failed_disks: BTreeSet<NodeId>,
 }
 
-impl Storage {
+impl StorageFaults {
     pub(super) fn new(history: Rc<History>) -> Self {
         Self { history, ..Self::default() }
     }
 
     /// Records the kind of data loss on a broker that stops.
-    pub(super) fn note(&mut self, cluster: &Cluster, node: NodeId, loss: Loss) {
+    pub(super) fn record_loss(&mut self, cluster: &Cluster, node: NodeId, loss: LossKind) {
         if self.history.overlap && cluster.layout.broker_nodes().contains(&node) {
-            cluster.metadata.with(|image| self.losses.note(image, id_of(node), loss));
-            self.has_destroyed |= matches!(loss, Loss::Power | Loss::Disk);
+            cluster.metadata.with_image(|image| self.losses.record(image, id_of(node), loss));
+            self.has_destroyed |= matches!(loss, LossKind::Power | LossKind::Disk);
         }
     }
 
     /// Describes where a corrupt batch is still unrepaired. `None` if there is none, or if the
     /// scrubber (the background scan for corruption) is disabled.
-    fn unscrubbed(&self, evidence: &Evidence) -> Option<String> {
+    fn describe_unrepaired_batch(&self, evidence: &CheckerEvidence) -> Option<String> {
         self.history.setting("janus.log.scrub.interval.ms")?;
-        let mut remaining = self.corruption.remaining();
+        let mut remaining = self.corruption.unrepaired();
         let (_, partition, broker) =
             remaining.find(|(_, it, _)| !evidence.beyond_the_model.contains(&it.topic))?;
         Some(format!("{partition} on broker {broker}"))
     }
 }
 
-impl Faults {
+impl FaultInjector {
     /// Starts a storage fault. Returns details for the event log, or the reason why it is skipped.
     pub(super) fn begin_storage_fault(
         &mut self,
@@ -98,7 +98,7 @@ impl Faults {
                 let node = node_of(*on, &cluster.layout);
                 let directory = cluster.directory(node, *number);
                 let size = used_bytes(&directory) * (100 + free_percent) / 100;
-                kernel(|it| it.volume(&directory).size = Some(size));
+                kernel(|it| it.log_dir_faults(&directory).size = Some(size));
                 self.bad_disks.insert(id_of(node));
                 return Ok(format!("; {size} bytes"));
             }
@@ -117,7 +117,7 @@ impl Faults {
             FaultKind::DiskSize { number, on, .. } => {
                 let directory = cluster.directory(node_of(*on, &cluster.layout), *number);
                 kernel(|kernel| {
-                    let volume = kernel.volume(&directory);
+                    let volume = kernel.log_dir_faults(&directory);
                     (volume.size, volume.full_since) = (None, None);
                 });
             }
@@ -126,7 +126,11 @@ impl Faults {
     }
 
     /// Registers the power cuts whose `PowerCutTrigger` has fired as ordinary active faults.
-    pub(super) fn take_power_cuts(&mut self, cluster: &mut Cluster, evidence: &mut Evidence) {
+    pub(super) fn take_power_cuts(
+        &mut self,
+        cluster: &mut Cluster,
+        evidence: &mut CheckerEvidence,
+    ) {
         for node in std::mem::take(&mut cluster.world.triggered) {
             let lasts =
                 self.storage.armed.extract_if(.., |it| it.0 == node).last().map_or(0, |it| it.1);
@@ -136,20 +140,24 @@ impl Faults {
             };
             let fired: Vec<_> = self.active.extract_if(.., is_trigger).collect();
             for (_, trigger) in fired {
-                evidence.tell("fault", format!("{trigger}: fired, for {} ms", lasts / MILLISECOND));
-                self.count(&trigger, evidence);
+                evidence.log_event(
+                    "fault",
+                    format!("{trigger}: fired, for {} ms", lasts / MILLISECOND),
+                );
+                self.record_coverage(&trigger, evidence);
             }
             self.newest = None;
-            self.storage.note(cluster, node, Loss::Power);
+            self.storage.record_loss(cluster, node, LossKind::Power);
             self.kill_until(&[Machine::Broker(node + 1)], now() + lasts, cluster);
         }
     }
 
     /// Suspends the durability checks of partitions that have lost more data than the cluster must
     /// tolerate, and alerts the simulated operator.
-    pub fn review_losses(&mut self, cluster: &Cluster, evidence: &mut Evidence) {
-        let Storage { history, losses, corruption, has_destroyed, unproven_elections, .. } =
-            &mut self.storage;
+    pub fn handle_excessive_losses(&mut self, cluster: &Cluster, evidence: &mut CheckerEvidence) {
+        let StorageFaults {
+            history, losses, corruption, has_destroyed, unproven_elections, ..
+        } = &mut self.storage;
         let mut exposed = cluster.metadata.take_unclean_elections();
         if !history.overlap {
             return;
@@ -165,12 +173,12 @@ impl Faults {
             unproven_elections.extend(names);
         }
         if !self.incident.is_open()
-            && logs::take_halted().iter().any(|it| unproven_elections.contains(it))
+            && logs::take_halted_partitions().iter().any(|it| unproven_elections.contains(it))
         {
             self.incident.report_loss();
         }
         let has_destroyed = std::mem::take(has_destroyed);
-        for (log, topic) in corruption.unrepairable(cluster, has_destroyed) {
+        for (log, topic) in corruption.unrepairable_partitions(cluster, has_destroyed) {
             evidence.beyond_the_model.insert(topic);
             exposed.push(log);
         }
@@ -182,25 +190,27 @@ impl Faults {
             _ => None,
         });
         let unreadable: Vec<i32> = unreadable.collect();
-        exposed.extend(losses.review(history, &image, |log| {
-            let corrupt = corruption.remaining().filter(|it| it.0 == log).map(|it| it.2);
+        exposed.extend(losses.find_excessive_losses(history, &image, |log| {
+            let corrupt = corruption.unrepaired().filter(|it| it.0 == log).map(|it| it.2);
             corrupt.chain(missing.map(id_of)).chain(unreadable.iter().copied()).collect()
         }));
-        corruption.review(cluster);
+        corruption.forget_repaired(cluster);
         for log in exposed {
-            if name(&log).is_some_and(|topic| evidence.expose(history, log, topic)) {
+            if name(&log)
+                .is_some_and(|topic| evidence.suspend_durability_check(history, log, topic))
+            {
                 self.incident.report_loss();
             }
         }
         if has_destroyed {
-            excuse_destroyed(cluster, evidence);
+            exempt_destroyed_records(cluster, evidence);
         }
-        if let Some(replica) = self.storage.unscrubbed(evidence)
+        if let Some(replica) = self.storage.describe_unrepaired_batch(evidence)
             && evidence.calm_since.is_some_and(|since| now() > since + SCRUB_MAX)
         {
             let what =
                 format!("{replica} is still corrupt {} s after the last fault", SCRUB_MAX / SECOND);
-            evidence.object("scrub", "", what);
+            evidence.report_violation("scrub", "", what);
         }
     }
 
@@ -209,9 +219,9 @@ impl Faults {
     pub(super) fn restart_repaired_brokers(
         &mut self,
         cluster: &mut Cluster,
-        evidence: &mut Evidence,
+        evidence: &mut CheckerEvidence,
     ) {
-        let Storage { history, failed_disks, corruption, .. } = &mut self.storage;
+        let StorageFaults { history, failed_disks, corruption, .. } = &mut self.storage;
         let is_due = self.active.is_empty() && now() > self.last_general_fault + RESTART_AFTER;
         if !(is_due && history.overlap && history.two_directories) || failed_disks.is_empty() {
             return;
@@ -224,27 +234,27 @@ impl Faults {
                 .partitions_on(broker)
                 .any(|it| it.leader.is_none() && it.states.offline.contains(&broker))
                 || corruption
-                    .remaining()
+                    .unrepaired()
                     .any(|(_, it, other)| other != broker && has_two_logs(it.directory()))
         };
         for node in Vec::from_iter(failed_disks.extract_if(.., is_needed)) {
-            evidence.tell(
+            evidence.log_event(
                 "operator",
                 format!("restarted broker {} with its repaired disk", id_of(node)),
             );
-            self.storage.note(cluster, node, Loss::Crash);
+            self.storage.record_loss(cluster, node, LossKind::Crash);
             self.kill_until(&[Machine::Broker(node + 1)], now() + 100 * MILLISECOND, cluster);
         }
     }
 
     /// Whether every corrupt batch is repaired. Always true if the scrubber (the background scan
     /// for corruption) is disabled.
-    pub fn is_scrubbed(&self, evidence: &Evidence) -> bool {
-        self.storage.unscrubbed(evidence).is_none()
+    pub fn is_scrubbed(&self, evidence: &CheckerEvidence) -> bool {
+        self.storage.describe_unrepaired_batch(evidence).is_none()
     }
 
     /// The brokers that still have a corrupt batch.
     pub fn corrupt_brokers(&self) -> impl Iterator<Item = i32> {
-        self.storage.corruption.remaining().map(|it| it.2)
+        self.storage.corruption.unrepaired().map(|it| it.2)
     }
 }

@@ -9,7 +9,7 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use super::text::Words;
+use super::text::LineParser;
 use super::{Consumer, DelayedConnections, Member, MemberKind, Partition, TransactionalProducer};
 
 impl Display for TransactionalProducer {
@@ -47,18 +47,18 @@ impl Display for DelayedConnections {
     }
 }
 
-impl Words<'_> {
+impl LineParser<'_> {
     pub(super) fn transactional_producer(&mut self) -> Result<TransactionalProducer, String> {
-        let (id, version) = (self.read()?, self.after("version")?);
-        let list: String = self.after("to")?;
+        let (id, version) = (self.read()?, self.read_after_keyword("version")?);
+        let list: String = self.read_after_keyword("to")?;
         let to = list.split(',').map(str::parse).collect::<Result<_, ()>>();
         Ok(TransactionalProducer {
             id,
             version,
             to: to.map_err(|()| format!("invalid partition list {list}"))?,
-            count: self.after("count")?,
-            hold_ms: self.after("hold")?,
-            timeout_ms: self.after("timeout")?,
+            count: self.read_after_keyword("count")?,
+            hold_ms: self.read_after_keyword("hold")?,
+            timeout_ms: self.read_after_keyword("timeout")?,
             input: self.skip("input").then(|| self.read()).transpose()?,
             abandons: self.skip("abandon"),
         })
@@ -67,21 +67,25 @@ impl Words<'_> {
     pub(super) fn consumer(&mut self) -> Result<Consumer, String> {
         Ok(Consumer {
             from: self.read()?,
-            stay_ms: self.after("stay")?,
+            stay_ms: self.read_after_keyword("stay")?,
             read_committed: self.skip("committed"),
             rack: self.skip("rack").then(|| self.read()).transpose()?,
         })
     }
 
     pub(super) fn member(&mut self) -> Result<Member, String> {
-        let (group, topic, name) = (self.read()?, self.after("to")?, self.after::<String>("as")?);
+        let (group, topic, name) = (
+            self.read()?,
+            self.read_after_keyword("to")?,
+            self.read_after_keyword::<String>("as")?,
+        );
         let kind = MemberKind::NAMES.into_iter().find(|it| it.1 == name);
         let (kind, _) = kind.ok_or_else(|| format!("unknown member type {name}"))?;
-        Ok(Member { group, topic, kind, stay_ms: self.after("stay")? })
+        Ok(Member { group, topic, kind, stay_ms: self.read_after_keyword("stay")? })
     }
 
     pub(super) fn delayed_connections(&mut self) -> Result<DelayedConnections, String> {
-        let (count, name) = (self.read()?, self.after::<String>("of")?);
+        let (count, name) = (self.read()?, self.read_after_keyword::<String>("of")?);
         let api = kafka::SERVED.iter().map(|it| it.key).find(|it| format!("{it:?}") == name);
         let api = api.ok_or_else(|| format!("unknown API {name}"))?;
         let responses = self.skip("responses");

@@ -6,14 +6,14 @@ use std::sync::Mutex;
 use clap::ValueEnum;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Defect {
+pub enum RunnerFault {
     Deadlock,
     MemoryLeak,
     EndlessOutput,
     Abort,
 }
 
-impl Defect {
+impl RunnerFault {
     pub fn name(self) -> String {
         self.to_possible_value().expect("every defect has a name").get_name().to_owned()
     }

@@ -1,12 +1,12 @@
 //! The expected result of a saved simulation scenario (a history): a known failure, the detection
-//! of a mutant (a deliberate bug), or the coverage of a fault family.
+//! of a mutant, or the coverage of a fault family.
 
 use std::fmt::{self, Display, Formatter};
 
 use clap::ValueEnum;
 
-use super::text::Words;
-use super::{Family, History};
+use super::text::LineParser;
+use super::{FaultFamily, History};
 
 /// How many seeds a saved history may use to detect its mutant or reach its family. Any change to
 /// the servers changes the schedule that a seed gives, and some events need a particular schedule.
@@ -19,19 +19,19 @@ pub enum Expectation {
     /// The history passes, and fails the check `kind` once the mutant is enabled.
     Detects { mutant: String, kind: String },
     /// The history passes, and its run covers at least one event of this fault family.
-    Reaches(Family),
+    Reaches(FaultFamily),
 }
 
 impl History {
     /// This history with its own seed, and then with the following ones.
-    pub fn schedules(&self) -> impl Iterator<Item = Self> {
+    pub fn with_successive_seeds(&self) -> impl Iterator<Item = Self> {
         (0..SCHEDULES).map(|step| Self { seed: self.seed.wrapping_add(step), ..self.clone() })
     }
 }
 
 impl Expectation {
     /// Parses the rest of a line that starts with `first`.
-    pub(super) fn read(first: &str, words: &mut Words<'_>) -> Result<Self, String> {
+    pub(super) fn read(first: &str, words: &mut LineParser<'_>) -> Result<Self, String> {
         Ok(match first {
             "fails" => {
                 words.expect("until")?;
@@ -42,9 +42,9 @@ impl Expectation {
                 if mutants::ALL.iter().all(|it| it.1 != mutant) {
                     return Err(format!("unknown mutant {mutant}"));
                 }
-                Self::Detects { mutant, kind: words.after("as")? }
+                Self::Detects { mutant, kind: words.read_after_keyword("as")? }
             }
-            _ => Self::Reaches(Family::from_str(&words.read::<String>()?, false)?),
+            _ => Self::Reaches(FaultFamily::from_str(&words.read::<String>()?, false)?),
         })
     }
 }

@@ -1,6 +1,6 @@
 //! Shortens the times after which idle producers, transactional ids and committed offsets expire.
 
-use super::generate::Draw;
+use super::generate::ScenarioRng;
 use super::situations::add_fault;
 use super::{FaultKind, History, Machine, Operation};
 
@@ -8,11 +8,11 @@ use super::{FaultKind, History, Machine, Operation};
 /// shorter than even the minimum `offsets.retention.minutes`.
 const JUMP_MS: i64 = 90_000;
 
-pub(super) fn add(draw: &mut Draw, history: &mut History) {
-    history.set("producer.id.expiration.ms", draw.between(50, 2_000));
-    history.set("log.retention.check.interval.ms", draw.between(200, 1_000));
-    history.set("transactional.id.expiration.ms", draw.between(50, 2_000));
-    let interval_ms = draw.between(100, 1_000);
+pub(super) fn add_short_expirations(rng: &mut ScenarioRng, history: &mut History) {
+    history.set("producer.id.expiration.ms", rng.between(50, 2_000));
+    history.set("log.retention.check.interval.ms", rng.between(200, 1_000));
+    history.set("transactional.id.expiration.ms", rng.between(50, 2_000));
+    let interval_ms = rng.between(100, 1_000);
     history.set("transaction.remove.expired.transaction.cleanup.interval.ms", interval_ms);
     // Do not expire offsets if the scenario has a consume-transform-produce loop, which would then
     // read its input again.
@@ -20,8 +20,8 @@ pub(super) fn add(draw: &mut Draw, history: &mut History) {
         return;
     }
     history.set("offsets.retention.minutes", 1);
-    history.set("offsets.retention.check.interval.ms", draw.between(100, 1_000));
-    let of = Machine::Broker(draw.between(1, history.brokers as u64) as usize);
-    let (at_ms, lasts_ms) = (draw.below(3_000), draw.between(200, 2_000));
+    history.set("offsets.retention.check.interval.ms", rng.between(100, 1_000));
+    let of = Machine::Broker(rng.between(1, history.brokers as u64) as usize);
+    let (at_ms, lasts_ms) = (rng.below(3_000), rng.between(200, 2_000));
     add_fault(history, at_ms, lasts_ms, FaultKind::Clock { of, ahead_ms: JUMP_MS });
 }

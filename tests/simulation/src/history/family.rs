@@ -6,7 +6,7 @@ use clap::ValueEnum;
 use mutants::Mutant;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Family {
+pub enum FaultFamily {
     /// Power cuts around the segment rolls of compacted topics.
     Roll,
     /// Outdated logs come back into use, from `-stray` directories or restored disks, after the
@@ -30,7 +30,7 @@ pub enum Family {
     Healing,
 }
 
-impl Family {
+impl FaultFamily {
     /// The fault families (groups of generated scenarios) that are enabled by default. All others
     /// are experimental, and need `--family`.
     pub const ON: &[Self] = &[
@@ -45,7 +45,7 @@ impl Family {
         Self::Healing,
     ];
 
-    /// The mutants (deliberate bugs) that this family's seeds must detect.
+    /// The mutants that this family's seeds must detect.
     pub fn mutants(self) -> &'static [Mutant] {
         match self {
             Self::Roll => &[Mutant::TrustCompactedGap],
@@ -65,12 +65,12 @@ impl Family {
         }
     }
 
-    pub fn that_finds(mutant: Mutant) -> Option<Self> {
+    pub fn for_mutant(mutant: Mutant) -> Option<Self> {
         Self::value_variants().iter().copied().find(|it| it.mutants().contains(&mutant))
     }
 
     /// The names of the coverage events that show that a run has exercised this fault family.
-    pub fn events(self) -> &'static [&'static str] {
+    pub fn coverage_events(self) -> &'static [&'static str] {
         match self {
             Self::Roll => &["segment-gap"],
             Self::Return => &["missed-purge", "stray-returned"],
@@ -85,7 +85,7 @@ impl Family {
     }
 }
 
-impl Display for Family {
+impl Display for FaultFamily {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.write_str(self.to_possible_value().expect("every family has a name").get_name())
     }

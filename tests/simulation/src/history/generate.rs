@@ -5,9 +5,9 @@
 //! that is known to be difficult (`situations`).
 
 use super::{
-    Client, Family, Fault, FaultKind, History, Machine, Operation, Partition, Producer, Setting,
-    Step, Topic, expirations, flushing, incidents, situations, storage, switches, upgrades,
-    workloads,
+    Client, Fault, FaultFamily, FaultKind, History, Machine, Operation, Partition, ProducerKind,
+    Setting, Step, Topic, expirations, flushing, incidents, situations, storage, switches,
+    upgrades, workloads,
 };
 use crate::kernel::Random;
 
@@ -17,7 +17,7 @@ const FAULTS_MS: u64 = 4_000;
 pub(super) const KEYS: u64 = 3;
 /// One in this many seeds gets its scenario from the disk fault generator, `storage`.
 const STORAGE_ONE_IN: u64 = 2;
-/// One in this many disk fault scenarios mixes all kinds of faults instead of using one `Family`.
+/// One in this many disk fault scenarios mixes all kinds of faults instead of using one `FaultFamily`.
 const MIXED_ONE_IN: u64 = 3;
 /// One in this many scenarios lets faults overlap, not counting disk fault scenarios and those that
 /// need a manual recovery.
@@ -42,7 +42,7 @@ const SCRUBBING_ONE_IN: u64 = 4;
 
 /// Optional client behavior in a generated scenario, in addition to producing and consuming.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Feature {
+enum ClientFeature {
     Ends,
     Groups,
     Recreation,
@@ -61,7 +61,7 @@ enum Feature {
 
 /// The kinds of faults that a generated scenario can contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum FaultCategory {
     Kill,
     /// Kills all brokers at once.
     KillAll,
@@ -77,97 +77,100 @@ enum Kind {
     Damage,
 }
 
-const FAULTS: [Kind; 12] = [
-    Kind::Kill,
-    Kind::KillAll,
-    Kind::Terminate,
-    Kind::PowerCut,
-    Kind::Freeze,
-    Kind::Cut,
-    Kind::Losses,
-    Kind::Delays,
-    Kind::Clock,
-    Kind::SlowDisk,
-    Kind::BadDisk,
-    Kind::Damage,
+const FAULTS: [FaultCategory; 12] = [
+    FaultCategory::Kill,
+    FaultCategory::KillAll,
+    FaultCategory::Terminate,
+    FaultCategory::PowerCut,
+    FaultCategory::Freeze,
+    FaultCategory::Cut,
+    FaultCategory::Losses,
+    FaultCategory::Delays,
+    FaultCategory::Clock,
+    FaultCategory::SlowDisk,
+    FaultCategory::BadDisk,
+    FaultCategory::Damage,
 ];
 
-const FEATURES: [Feature; 12] = [
-    Feature::Ends,
-    Feature::Groups,
-    Feature::Recreation,
-    Feature::Trimming,
-    Feature::Moves,
-    Feature::LargeBatches,
-    Feature::Compaction,
-    Feature::Retention,
-    Feature::Alteration,
-    Feature::Membership,
-    Feature::SmallFetches,
-    Feature::Quiet,
+const FEATURES: [ClientFeature; 12] = [
+    ClientFeature::Ends,
+    ClientFeature::Groups,
+    ClientFeature::Recreation,
+    ClientFeature::Trimming,
+    ClientFeature::Moves,
+    ClientFeature::LargeBatches,
+    ClientFeature::Compaction,
+    ClientFeature::Retention,
+    ClientFeature::Alteration,
+    ClientFeature::Membership,
+    ClientFeature::SmallFetches,
+    ClientFeature::Quiet,
 ];
 
 /// Generates a [`History`] (a test scenario) deterministically from a seed. If `family` is `None`,
 /// the seed decides whether the scenario targets a fault family, and which.
-pub fn generate(seed: u64, family: Option<Family>) -> History {
-    let mut first = Draw(Random::new(seed ^ 0x510e_527f_ade6_82d1));
+pub fn generate(seed: u64, family: Option<FaultFamily>) -> History {
+    let mut first = ScenarioRng(Random::new(seed ^ 0x510e_527f_ade6_82d1));
     let is_storage = first.one_in(STORAGE_ONE_IN) || family.is_some();
-    let mut draw = Draw(Random::new(seed ^ 0xcbbb_9d5d_c105_9ed8));
-    let family = family.or((!draw.one_in(MIXED_ONE_IN)).then(|| *draw.one_of(Family::ON)));
+    let mut rng = ScenarioRng(Random::new(seed ^ 0xcbbb_9d5d_c105_9ed8));
+    let family = family.or((!rng.one_in(MIXED_ONE_IN)).then(|| *rng.one_of(FaultFamily::ON)));
     let mut history = match is_storage {
         true => storage::generate(&mut first, seed, family),
-        false => three_brokers(seed),
+        false => three_broker_scenario(seed),
     };
     // Use a separate random generator, so that adding mode switches leaves the rest of the
     // generated scenario unchanged.
-    let mut draw = Draw(Random::new(seed ^ 0xbb67_ae85_84ca_a73b));
-    if draw.one_in(SWITCHES_ONE_IN) {
-        switches::add(&mut draw, &mut history);
+    let mut rng = ScenarioRng(Random::new(seed ^ 0xbb67_ae85_84ca_a73b));
+    if rng.one_in(SWITCHES_ONE_IN) {
+        switches::add_mode_switches(&mut rng, &mut history);
     }
-    let mut draw = Draw(Random::new(seed ^ 0x3c6e_f372_fe94_f82b));
-    if !is_storage && draw.one_in(INCIDENTS_ONE_IN) {
-        incidents::add(&mut draw, &mut history);
+    let mut rng = ScenarioRng(Random::new(seed ^ 0x3c6e_f372_fe94_f82b));
+    if !is_storage && rng.one_in(INCIDENTS_ONE_IN) {
+        incidents::add_incident(&mut rng, &mut history);
     } else {
         history.overlap |= first.one_in(OVERLAP_ONE_IN);
     }
-    let mut draw = Draw(Random::new(seed ^ 0xa54f_f53a_5f1d_36f1));
-    if draw.one_in(UPGRADES_ONE_IN) {
-        upgrades::add(&mut draw, &mut history);
+    let mut rng = ScenarioRng(Random::new(seed ^ 0xa54f_f53a_5f1d_36f1));
+    if rng.one_in(UPGRADES_ONE_IN) {
+        upgrades::add_old_feature_level(&mut rng, &mut history);
     }
-    workloads::add_security(&mut Draw(Random::new(seed ^ 0x1f83_d9ab_fb41_bd6b)), &mut history);
-    let mut draw = Draw(Random::new(seed ^ 0x5be0_cd19_137e_2179));
-    if draw.one_in(FLUSHING_ONE_IN) {
-        flushing::add(&mut draw, &mut history);
+    workloads::add_security(
+        &mut ScenarioRng(Random::new(seed ^ 0x1f83_d9ab_fb41_bd6b)),
+        &mut history,
+    );
+    let mut rng = ScenarioRng(Random::new(seed ^ 0x5be0_cd19_137e_2179));
+    if rng.one_in(FLUSHING_ONE_IN) {
+        flushing::add_flush_settings(&mut rng, &mut history);
     }
-    if draw.one_in(FETCHERS_ONE_IN) {
-        history.set("num.replica.fetchers", draw.between(2, 3));
+    if rng.one_in(FETCHERS_ONE_IN) {
+        history.set("num.replica.fetchers", rng.between(2, 3));
     }
-    if draw.one_in(EXPIRATIONS_ONE_IN) {
-        expirations::add(&mut draw, &mut history);
+    if rng.one_in(EXPIRATIONS_ONE_IN) {
+        expirations::add_short_expirations(&mut rng, &mut history);
     }
-    if !is_storage && draw.one_in(SCRUBBING_ONE_IN) {
-        history.set("janus.log.scrub.interval.ms", draw.between(1_000, 3_000));
+    if !is_storage && rng.one_in(SCRUBBING_ONE_IN) {
+        history.set("janus.log.scrub.interval.ms", rng.between(1_000, 3_000));
     }
     history
 }
 
 /// A cluster of three brokers with random steps and faults, a targeted scenario, or both.
-fn three_brokers(seed: u64) -> History {
-    let mut draw = Draw(Random::new(seed ^ 0x6a09_e667_f3bc_c908));
-    let mut history = draw.steps_and_faults(seed);
+fn three_broker_scenario(seed: u64) -> History {
+    let mut rng = ScenarioRng(Random::new(seed ^ 0x6a09_e667_f3bc_c908));
+    let mut history = rng.steps_and_faults(seed);
     let mut random_clients = history.clients.len();
-    if draw.one_in(2) {
+    if rng.one_in(2) {
         // Drop most or all of the random clients and faults before adding a targeted scenario.
-        history.clients.truncate(draw.below(3) as usize);
-        history.faults.truncate(draw.below(4).saturating_sub(2) as usize);
+        history.clients.truncate(rng.below(3) as usize);
+        history.faults.truncate(rng.below(4).saturating_sub(2) as usize);
         if history.clients.is_empty() {
             history.topics.clear();
         }
         random_clients = history.clients.len();
-        situations::add(&mut draw, &mut history);
+        situations::add_targeted_scenario(&mut rng, &mut history);
     }
-    workloads::add(
-        &mut Draw(Random::new(seed ^ 0x9b05_688c_2b3e_6c1f)),
+    workloads::maybe_add_workload(
+        &mut ScenarioRng(Random::new(seed ^ 0x9b05_688c_2b3e_6c1f)),
         &mut history,
         random_clients,
     );
@@ -178,9 +181,9 @@ pub(super) fn setting(key: &str, value: impl ToString) -> Setting {
     Setting { key: key.to_owned(), value: value.to_string() }
 }
 
-pub(super) struct Draw(Random);
+pub(super) struct ScenarioRng(Random);
 
-impl Draw {
+impl ScenarioRng {
     pub(super) fn below(&mut self, limit: u64) -> u64 {
         self.0.below(limit)
     }
@@ -214,12 +217,12 @@ impl Draw {
             let mut replicas: Vec<i32> = (1..=BROKERS as i32).collect();
             replicas.rotate_left(self.below(BROKERS) as usize);
             let mut settings = Vec::new();
-            if has(Feature::Compaction) && self.one_in(2) {
+            if has(ClientFeature::Compaction) && self.one_in(2) {
                 settings.push(setting("cleanup.policy", "compact"));
                 settings.push(setting("min.cleanable.dirty.ratio", "0.01"));
                 settings.push(setting("segment.ms", self.between(200, 2_000)));
                 settings.push(setting("delete.retention.ms", self.below(1_000)));
-            } else if has(Feature::Retention) {
+            } else if has(ClientFeature::Retention) {
                 // Keep the segment size large enough for the largest generated batch of small
                 // records.
                 settings.push(setting("retention.bytes", self.between(1, 40) * 1_000));
@@ -234,18 +237,18 @@ impl Draw {
             setting("log.retention.check.interval.ms", self.between(500, 2_000)),
             setting("replica.high.watermark.checkpoint.interval.ms", self.between(200, 5_000)),
         ];
-        if has(Feature::SmallFetches) {
+        if has(ClientFeature::SmallFetches) {
             settings.push(setting("replica.fetch.max.bytes", self.between(1_000, 20_000)));
             settings.push(setting("replica.fetch.response.max.bytes", self.between(2_000, 40_000)));
         }
-        if has(Feature::Quiet) {
+        if has(ClientFeature::Quiet) {
             settings.push(setting("replica.lag.time.max.ms", self.between(2_000, 6_000)));
         }
         let clients = (0..self.between(2, 4)).map(|_| self.client(&topics, &features)).collect();
         let controllers = if self.one_in(3) { 3 } else { 1 };
         let kinds = self.between(1, 2) as usize;
         let kinds = self.some_of(&FAULTS, kinds);
-        let latest_ms = if has(Feature::Quiet) { 3 * FAULTS_MS } else { FAULTS_MS };
+        let latest_ms = if has(ClientFeature::Quiet) { 3 * FAULTS_MS } else { FAULTS_MS };
         let mut faults = Vec::new();
         for _ in 0..self.between(0, 4) {
             let (at_ms, longest) = (self.below(latest_ms), *self.one_of(&[200, 1_000, 5_000]));
@@ -255,7 +258,7 @@ impl Draw {
             faults.extend(fault_kinds.into_iter().map(|what| Fault { at_ms, lasts_ms, what }));
         }
         if controllers > 1 && self.one_in(2) {
-            faults.extend(self.outage(controllers));
+            faults.extend(self.controller_outage(controllers));
         }
         let brokers = BROKERS as usize;
         History {
@@ -270,21 +273,21 @@ impl Draw {
         }
     }
 
-    fn client(&mut self, topics: &[Topic], features: &[Feature]) -> Client {
+    fn client(&mut self, topics: &[Topic], features: &[ClientFeature]) -> Client {
         let producer = *self.one_of(&[
-            Producer::Idempotent,
-            Producer::Idempotent,
-            Producer::Once,
-            Producer::Hasty,
+            ProducerKind::Idempotent,
+            ProducerKind::Idempotent,
+            ProducerKind::Once,
+            ProducerKind::Hasty,
         ]);
         let count = self.between(4, 12);
         let mut steps = Vec::new();
         while steps.len() < count as usize {
             let (times, mut pause_ms) = (self.between(1, 12) as u32, self.between(0, 80));
             let operations = self.operations(topics, features);
-            let rests = features.contains(&Feature::Quiet) && self.one_in(4);
+            let rests = features.contains(&ClientFeature::Quiet) && self.one_in(4);
             // Repeat only single operations, never a sequence of several.
-            let repeats = operations.len() == 1 && repeats(&operations[0]) && !rests;
+            let repeats = operations.len() == 1 && is_repeatable(&operations[0]) && !rests;
             let times = if repeats { times } else { 1 };
             if rests {
                 pause_ms = self.between(1_000, 8_000);
@@ -298,7 +301,7 @@ impl Draw {
         Client { producer, steps }
     }
 
-    fn operations(&mut self, topics: &[Topic], features: &[Feature]) -> Vec<Operation> {
+    fn operations(&mut self, topics: &[Topic], features: &[ClientFeature]) -> Vec<Operation> {
         let topic = self.one_of(topics);
         let compacted = topic.setting("cleanup.policy").is_some();
         let index = self.below(topic.partitions as u64) as i32;
@@ -311,35 +314,35 @@ impl Draw {
             _ => Some(*self.one_of(features)),
         };
         let operation = match one {
-            Some(Feature::Ends) => Operation::End { of: partition },
-            Some(Feature::Groups) => {
+            Some(ClientFeature::Ends) => Operation::End { of: partition },
+            Some(ClientFeature::Groups) => {
                 let group = self.one_of(&["g", "h"]).to_string();
                 match self.one_in(2) {
                     true => Operation::Commit { group, of: partition },
                     false => Operation::Committed { group, of: partition },
                 }
             }
-            Some(Feature::Membership) => {
+            Some(ClientFeature::Membership) => {
                 Operation::Join { group: "m".to_owned(), stay_ms: self.between(500, 5_000) }
             }
-            Some(Feature::Recreation) => {
+            Some(ClientFeature::Recreation) => {
                 return vec![
                     Operation::Delete { topic: name.clone() },
                     Operation::Create { topic: name },
                 ];
             }
-            Some(Feature::Trimming) => {
+            Some(ClientFeature::Trimming) => {
                 Operation::Trim { of: partition, keep: self.between(0, 10) as u32 }
             }
-            Some(Feature::Moves) => {
+            Some(ClientFeature::Moves) => {
                 let wanted = self.between(2, 3) as usize;
                 Operation::Move { of: partition, to: self.some_of(&[1, 2, 3], wanted) }
             }
-            Some(Feature::LargeBatches) if !compacted => {
+            Some(ClientFeature::LargeBatches) if !compacted => {
                 let bytes = self.between(100_000, 600_000) as u32;
                 Operation::Produce { to: partition, records: 1, bytes, key: None }
             }
-            Some(Feature::Alteration) => {
+            Some(ClientFeature::Alteration) => {
                 let settings = [
                     setting("segment.ms", self.between(100, 2_000)),
                     setting("max.message.bytes", 1_000_000 + self.below(1_000)),
@@ -347,7 +350,7 @@ impl Draw {
                 ];
                 Operation::Alter { topic: name, setting: self.one_of(&settings).clone() }
             }
-            Some(Feature::Compaction) if compacted => {
+            Some(ClientFeature::Compaction) if compacted => {
                 Operation::Erase { to: partition, key: self.below(KEYS) as u32 }
             }
             _ => {
@@ -361,7 +364,7 @@ impl Draw {
     }
 
     /// Generates faults that stop a majority of the controllers, or all, at about the same time.
-    fn outage(&mut self, controllers: usize) -> Vec<Fault> {
+    fn controller_outage(&mut self, controllers: usize) -> Vec<Fault> {
         let (at_ms, power) = (self.below(FAULTS_MS), self.one_in(2));
         let numbers: Vec<usize> = (1..=controllers).collect();
         let count = self.between(controllers as u64 / 2 + 1, controllers as u64) as usize;
@@ -379,7 +382,12 @@ impl Draw {
             .collect()
     }
 
-    fn fault_kinds(&mut self, kind: Kind, topics: &[Topic], controllers: usize) -> Vec<FaultKind> {
+    fn fault_kinds(
+        &mut self,
+        kind: FaultCategory,
+        topics: &[Topic],
+        controllers: usize,
+    ) -> Vec<FaultKind> {
         let broker = Machine::Broker(self.between(1, BROKERS) as usize);
         let other = Machine::Broker(self.between(1, BROKERS) as usize);
         let controller = Machine::Controller(self.between(1, controllers as u64) as usize);
@@ -390,16 +398,16 @@ impl Draw {
             _ => broker,
         };
         let fault = match kind {
-            Kind::Kill => FaultKind::Kill(server),
-            Kind::KillAll => {
+            FaultCategory::Kill => FaultKind::Kill(server),
+            FaultCategory::KillAll => {
                 return (1..=BROKERS as usize)
                     .map(|it| FaultKind::Kill(Machine::Broker(it)))
                     .collect();
             }
-            Kind::Terminate => FaultKind::Terminate(server),
-            Kind::PowerCut => FaultKind::PowerCut(server),
-            Kind::Freeze => FaultKind::Freeze(server),
-            Kind::Cut => {
+            FaultCategory::Terminate => FaultKind::Terminate(server),
+            FaultCategory::PowerCut => FaultKind::PowerCut(server),
+            FaultCategory::Freeze => FaultKind::Freeze(server),
+            FaultCategory::Cut => {
                 let to = if other == broker { Machine::Clients } else { other };
                 let (from, to) = match self.below(12) {
                     0..2 => (broker, controller),
@@ -412,15 +420,19 @@ impl Draw {
                     false => FaultKind::Cut { from: to, to: from },
                 }
             }
-            Kind::Losses => FaultKind::Losses { per_mille: self.between(1, 50) },
-            Kind::Delays => FaultKind::Delays { up_to_ms: self.between(5, 100) },
-            Kind::Clock => {
+            FaultCategory::Losses => FaultKind::Losses { per_mille: self.between(1, 50) },
+            FaultCategory::Delays => FaultKind::Delays { up_to_ms: self.between(5, 100) },
+            FaultCategory::Clock => {
                 FaultKind::Clock { of: server, ahead_ms: self.between(0, 600_000) as i64 - 300_000 }
             }
-            Kind::SlowDisk => FaultKind::SlowDisk { of: broker, takes_ms: self.between(1, 100) },
-            Kind::BadDisk if self.one_in(2) => FaultKind::BrokenDisk(broker),
-            Kind::BadDisk => FaultKind::FullDisk { of: broker, room_bytes: self.below(20_000) },
-            Kind::Damage => {
+            FaultCategory::SlowDisk => {
+                FaultKind::SlowDisk { of: broker, takes_ms: self.between(1, 100) }
+            }
+            FaultCategory::BadDisk if self.one_in(2) => FaultKind::BrokenDisk(broker),
+            FaultCategory::BadDisk => {
+                FaultKind::FullDisk { of: broker, room_bytes: self.below(20_000) }
+            }
+            FaultCategory::Damage => {
                 let topic = self.one_of(topics);
                 let index = self.below(topic.partitions as u64) as i32;
                 FaultKind::Damage { of: Partition { topic: topic.name.clone(), index }, on: broker }
@@ -431,7 +443,7 @@ impl Draw {
 }
 
 /// Whether a generated step may run this operation many times in a row.
-fn repeats(operation: &Operation) -> bool {
+fn is_repeatable(operation: &Operation) -> bool {
     match operation {
         Operation::Produce { bytes, .. } => *bytes < 10_000,
         Operation::Erase { .. } | Operation::Read { .. } | Operation::End { .. } => true,

@@ -4,11 +4,11 @@
 //! changes (new records, a smaller ISR, a new topic), and then injects the fault, often with
 //! restarts around it.
 
-use super::generate::Draw;
+use super::generate::ScenarioRng;
 use super::situations::{add_client, add_fault, once, step, wait};
 use super::{
-    Contents, Disks, FaultKind, History, Machine, Operation, OperatorFault, Partition, Producer,
-    Setting, Topic,
+    AffectedDisks, DiskContents, FaultKind, History, Machine, Operation, OperatorFault, Partition,
+    ProducerKind, Setting, Topic,
 };
 
 const TOPIC: &str = "o";
@@ -17,11 +17,16 @@ const NEW_TOPIC: &str = "n";
 /// A broker downtime long enough that `janus mode recover` stops waiting for the brokers and uses
 /// stale metadata.
 const STALE_RECOVERY_MS: u64 = 18_000;
-const CONTENTS: [Contents; 5] =
-    [Contents::Empty, Contents::Empty, Contents::Backup, Contents::Backup, Contents::Foreign];
+const CONTENTS: [DiskContents; 5] = [
+    DiskContents::Empty,
+    DiskContents::Empty,
+    DiskContents::Backup,
+    DiskContents::Backup,
+    DiskContents::Foreign,
+];
 
-struct Incident<'a> {
-    draw: &'a mut Draw,
+struct IncidentGenerator<'a> {
+    rng: &'a mut ScenarioRng,
     history: &'a mut History,
     backup_ms: u64,
     at_ms: u64,
@@ -31,20 +36,20 @@ struct Incident<'a> {
 }
 
 /// Adds a disk backup, some later changes, and then a fault that needs a manual recovery.
-pub(super) fn add(draw: &mut Draw, history: &mut History) {
-    let backup_ms = draw.between(200, 2_000);
-    let at_ms = backup_ms + draw.between(800, 1_500);
-    let lasts_ms = draw.between(200, 2_500);
-    let brokers = draw.some_of(&[1, 2, 3].map(Machine::Broker), 3);
-    let mut incident = Incident { draw, history, backup_ms, at_ms, lasts_ms, brokers };
-    let kind = incident.draw.below(14);
+pub(super) fn add_incident(rng: &mut ScenarioRng, history: &mut History) {
+    let backup_ms = rng.between(200, 2_000);
+    let at_ms = backup_ms + rng.between(800, 1_500);
+    let lasts_ms = rng.between(200, 2_500);
+    let brokers = rng.some_of(&[1, 2, 3].map(Machine::Broker), 3);
+    let mut incident = IncidentGenerator { rng, history, backup_ms, at_ms, lasts_ms, brokers };
+    let kind = incident.rng.below(14);
     let is_stale_recovery = kind >= 12;
-    let has_new_topic = is_stale_recovery || incident.draw.one_in(2);
+    let has_new_topic = is_stale_recovery || incident.rng.one_in(2);
     incident.add_clients(has_new_topic);
-    incident.fault(backup_ms, 0, OperatorFault::Backup);
+    incident.add_operator_fault(backup_ms, 0, OperatorFault::Backup);
     match kind {
         0..3 => incident.replace_store(),
-        3..5 => incident.exchange_store(),
+        3..5 => incident.swap_store_temporarily(),
         5 => incident.corrupt_store(),
         6..8 => incident.lose_controllers(),
         8..11 => incident.lose_broker_disk(),
@@ -53,7 +58,7 @@ pub(super) fn add(draw: &mut Draw, history: &mut History) {
     }
 }
 
-impl Incident<'_> {
+impl IncidentGenerator<'_> {
     fn add_clients(&mut self, has_new_topic: bool) {
         let produce = |topic: &str, index| {
             let to = Partition { topic: topic.to_owned(), index };
@@ -64,8 +69,8 @@ impl Incident<'_> {
         let changes_ms = self.backup_ms + 450;
         // Start producers at three different times, so that producer ids are requested before the
         // backup, after it, and around the fault.
-        for at_ms in [0, changes_ms, self.at_ms + self.draw.below(self.lasts_ms + 500)] {
-            let producer = *self.draw.one_of(&[Producer::Idempotent, Producer::Once]);
+        for at_ms in [0, changes_ms, self.at_ms + self.rng.below(self.lasts_ms + 500)] {
+            let producer = *self.rng.one_of(&[ProducerKind::Idempotent, ProducerKind::Once]);
             add_client(self.history, producer, [&[wait(at_ms)], &writes[..]].concat());
         }
         if has_new_topic {
@@ -76,12 +81,12 @@ impl Incident<'_> {
                 once(Operation::Create { topic: NEW_TOPIC.into() }),
                 produce(NEW_TOPIC, 0),
             ];
-            add_client(self.history, Producer::Once, steps);
+            add_client(self.history, ProducerKind::Once, steps);
         }
     }
 
     fn add_topic(&mut self, name: &str, partitions: i32) {
-        let replicas = self.draw.some_of(&[1, 2, 3], 3);
+        let replicas = self.rng.some_of(&[1, 2, 3], 3);
         self.history.topics.push(Topic {
             name: name.into(),
             partitions,
@@ -91,32 +96,35 @@ impl Incident<'_> {
     }
 
     fn replace_store(&mut self) {
-        let disks = *self.draw.one_of(&[
-            Disks::Store,
-            Disks::Store,
-            Disks::Store,
-            Disks::Controllers,
-            Disks::Ensemble,
+        let disks = *self.rng.one_of(&[
+            AffectedDisks::Store,
+            AffectedDisks::Store,
+            AffectedDisks::Store,
+            AffectedDisks::Controllers,
+            AffectedDisks::Ensemble,
         ]);
         // Without mode switches the cluster may have no ZooKeeper ensemble, so replace the disks of
         // the active metadata store instead.
-        let disks =
-            if disks == Disks::Ensemble && !self.history.switches() { Disks::Store } else { disks };
-        let with = *self.draw.one_of(&CONTENTS);
-        self.fault(self.at_ms, self.lasts_ms, OperatorFault::Replace { disks, with });
-        if self.draw.one_in(2) {
+        let disks = if disks == AffectedDisks::Ensemble && !self.history.has_mode_switch() {
+            AffectedDisks::Store
+        } else {
+            disks
+        };
+        let with = *self.rng.one_of(&CONTENTS);
+        self.add_operator_fault(self.at_ms, self.lasts_ms, OperatorFault::Replace { disks, with });
+        if self.rng.one_in(2) {
             self.restart_controllers();
         }
         self.restart_brokers_or_recover_early();
     }
 
-    fn exchange_store(&mut self) {
-        let with = *self.draw.one_of(&[Contents::Empty, Contents::Foreign]);
-        let fault = *self.draw.one_of(&[
+    fn swap_store_temporarily(&mut self) {
+        let with = *self.rng.one_of(&[DiskContents::Empty, DiskContents::Foreign]);
+        let fault = *self.rng.one_of(&[
             OperatorFault::WrongChroot,
-            OperatorFault::Exchange { disks: Disks::Store, with },
+            OperatorFault::Exchange { disks: AffectedDisks::Store, with },
         ]);
-        self.fault(self.at_ms, self.lasts_ms + 1_000, fault);
+        self.add_operator_fault(self.at_ms, self.lasts_ms + 1_000, fault);
         self.restart_brokers();
     }
 
@@ -126,10 +134,14 @@ impl Incident<'_> {
         let controllers = self.three_controllers();
         let end_ms = self.at_ms + self.lasts_ms;
         self.stop(controllers[0], self.backup_ms, end_ms);
-        self.fault(self.at_ms, self.lasts_ms, OperatorFault::CorruptLog(controllers[1]));
-        let late_ms = end_ms + self.draw.below(3_000);
+        self.add_operator_fault(
+            self.at_ms,
+            self.lasts_ms,
+            OperatorFault::CorruptLog(controllers[1]),
+        );
+        let late_ms = end_ms + self.rng.below(3_000);
         self.stop(controllers[2], self.at_ms, late_ms);
-        self.fault(self.at_ms, 0, OperatorFault::DeleteZnodes);
+        self.add_operator_fault(self.at_ms, 0, OperatorFault::DeleteZnodes);
         self.restart_brokers();
     }
 
@@ -137,14 +149,16 @@ impl Incident<'_> {
     /// controller may have missed the metadata changes since the backup.
     fn lose_controllers(&mut self) {
         let controllers = self.three_controllers();
-        if self.draw.one_in(2) {
+        if self.rng.one_in(2) {
             self.stop(controllers[0], self.backup_ms, self.at_ms + self.lasts_ms);
         }
-        let survivors = if self.draw.one_in(4) { 2 } else { 1 };
+        let survivors = if self.rng.one_in(4) { 2 } else { 1 };
         for controller in &controllers[survivors..] {
-            let fault =
-                OperatorFault::Replace { disks: Disks::Of(*controller), with: Contents::Empty };
-            self.fault(self.at_ms, self.lasts_ms, fault);
+            let fault = OperatorFault::Replace {
+                disks: AffectedDisks::Of(*controller),
+                with: DiskContents::Empty,
+            };
+            self.add_operator_fault(self.at_ms, self.lasts_ms, fault);
         }
         self.restart_brokers_or_recover_early();
     }
@@ -152,24 +166,24 @@ impl Incident<'_> {
     /// Replaces or removes a broker's disk. In half of the cases the broker is the last ISR member.
     fn lose_broker_disk(&mut self) {
         let on = self.brokers[0];
-        if self.draw.one_in(2) {
+        if self.rng.one_in(2) {
             for (index, earlier_ms) in [(1, 200), (2, 100)] {
-                let until_ms = self.at_ms + self.draw.below(self.lasts_ms + 500);
+                let until_ms = self.at_ms + self.rng.below(self.lasts_ms + 500);
                 self.stop(self.brokers[index], self.at_ms - earlier_ms, until_ms);
             }
         }
-        let disks = Disks::Of(on);
-        let fault = match self.draw.below(6) {
-            0 => OperatorFault::Replace { disks, with: Contents::Empty },
-            1..3 => OperatorFault::Replace { disks, with: Contents::Backup },
-            3 => OperatorFault::Exchange { disks, with: Contents::Foreign },
-            _ => OperatorFault::MissingDirectory { number: self.draw.between(1, 2) as usize, on },
+        let disks = AffectedDisks::Of(on);
+        let fault = match self.rng.below(6) {
+            0 => OperatorFault::Replace { disks, with: DiskContents::Empty },
+            1..3 => OperatorFault::Replace { disks, with: DiskContents::Backup },
+            3 => OperatorFault::Exchange { disks, with: DiskContents::Foreign },
+            _ => OperatorFault::MissingDirectory { number: self.rng.between(1, 2) as usize, on },
         };
-        self.fault(self.at_ms, self.lasts_ms, fault);
+        self.add_operator_fault(self.at_ms, self.lasts_ms, fault);
         // Sometimes disable unclean recovery, to test followers that stop replicating instead of
         // truncating committed records. With unclean recovery enabled, followers hardly ever have
         // to stop.
-        if self.draw.one_in(3) {
+        if self.rng.one_in(3) {
             self.history.settings.push(Setting {
                 key: "janus.unclean.recovery.timeout.ms".into(),
                 value: "0".into(),
@@ -179,8 +193,8 @@ impl Incident<'_> {
 
     fn swap_addresses(&mut self) {
         let servers =
-            if self.draw.one_in(2) { self.three_controllers() } else { self.brokers.clone() };
-        let servers = &servers[..self.draw.between(2, 3) as usize];
+            if self.rng.one_in(2) { self.three_controllers() } else { self.brokers.clone() };
+        let servers = &servers[..self.rng.between(2, 3) as usize];
         for pair in servers.windows(2) {
             add_fault(
                 self.history,
@@ -205,7 +219,7 @@ impl Incident<'_> {
         for (index, from_ms) in
             [self.backup_ms + 350, self.at_ms, self.at_ms].into_iter().enumerate()
         {
-            let until_ms = late_ms + self.draw.below(1_000);
+            let until_ms = late_ms + self.rng.below(1_000);
             add_fault(
                 self.history,
                 from_ms,
@@ -214,39 +228,39 @@ impl Incident<'_> {
             );
         }
         self.restart_controllers();
-        self.fault(
+        self.add_operator_fault(
             self.at_ms,
             self.lasts_ms,
-            OperatorFault::Replace { disks: Disks::Store, with: Contents::Empty },
+            OperatorFault::Replace { disks: AffectedDisks::Store, with: DiskContents::Empty },
         );
-        self.fault(end_ms + 200, 0, OperatorFault::Recover);
+        self.add_operator_fault(end_ms + 200, 0, OperatorFault::Recover);
     }
 
     /// Usually adds broker restarts. One time in four, instead starts a metadata recovery while the
     /// brokers with the latest metadata are down. Those brokers may return at any point of the
     /// recovery.
     fn restart_brokers_or_recover_early(&mut self) {
-        if !self.draw.one_in(4) {
+        if !self.rng.one_in(4) {
             return self.restart_brokers();
         }
         let end_ms = self.at_ms + self.lasts_ms;
-        let late_ms = end_ms + self.draw.between(5_000, 20_000);
-        let first_ms = *self.draw.one_of(&[end_ms, end_ms, late_ms]);
+        let late_ms = end_ms + self.rng.between(5_000, 20_000);
+        let first_ms = *self.rng.one_of(&[end_ms, end_ms, late_ms]);
         self.stop(self.brokers[0], self.backup_ms, first_ms);
         self.stop(self.brokers[1], self.at_ms, late_ms);
-        let last_ms = late_ms + self.draw.below(500);
+        let last_ms = late_ms + self.rng.below(500);
         self.stop(self.brokers[2], self.at_ms, last_ms);
-        self.fault(end_ms + 200, 0, OperatorFault::Recover);
+        self.add_operator_fault(end_ms + 200, 0, OperatorFault::Recover);
     }
 
     /// Restarts up to three brokers. The first may stay down from the time of the disk backup, and
     /// so miss all later changes.
     fn restart_brokers(&mut self) {
-        for index in 0..self.draw.below(4) as usize {
-            let is_stale = index == 0 && self.draw.one_in(2);
+        for index in 0..self.rng.below(4) as usize {
+            let is_stale = index == 0 && self.rng.one_in(2);
             let from_ms =
-                if is_stale { self.backup_ms } else { self.at_ms - 100 + self.draw.below(200) };
-            let until_ms = self.at_ms + 100 + self.draw.below(self.lasts_ms + 1_000);
+                if is_stale { self.backup_ms } else { self.at_ms - 100 + self.rng.below(200) };
+            let until_ms = self.at_ms + 100 + self.rng.below(self.lasts_ms + 1_000);
             self.stop(self.brokers[index], from_ms, until_ms);
         }
     }
@@ -260,15 +274,15 @@ impl Incident<'_> {
     /// Returns three controllers, in random order.
     fn three_controllers(&mut self) -> Vec<Machine> {
         self.history.controllers = 3;
-        self.draw.some_of(&[1, 2, 3].map(Machine::Controller), 3)
+        self.rng.some_of(&[1, 2, 3].map(Machine::Controller), 3)
     }
 
     fn stop(&mut self, server: Machine, from_ms: u64, until_ms: u64) {
-        let stop = if self.draw.one_in(4) { FaultKind::Terminate } else { FaultKind::Kill };
+        let stop = if self.rng.one_in(4) { FaultKind::Terminate } else { FaultKind::Kill };
         add_fault(self.history, from_ms, until_ms - from_ms, stop(server));
     }
 
-    fn fault(&mut self, at_ms: u64, lasts_ms: u64, fault: OperatorFault) {
+    fn add_operator_fault(&mut self, at_ms: u64, lasts_ms: u64, fault: OperatorFault) {
         add_fault(self.history, at_ms, lasts_ms, FaultKind::Operator(fault));
     }
 }

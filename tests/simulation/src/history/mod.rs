@@ -25,13 +25,13 @@ mod workloads;
 pub use applications::{
     Consumer, DelayedConnections, Member, MemberKind, REPLICA_SELECTOR, TransactionalProducer,
 };
-pub use defect::Defect;
+pub use defect::RunnerFault;
 pub use expectation::{Expectation, SCHEDULES};
-pub use family::Family;
+pub use family::FaultFamily;
 pub use generate::generate;
 pub use text::parse;
 
-pub use crate::kernel::Activity;
+pub use crate::kernel::DiskActivity;
 
 /// A test scenario: the complete input of a simulation run.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -80,13 +80,13 @@ pub struct Topic {
 /// A client that runs its steps sequentially.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Client {
-    pub producer: Producer,
+    pub producer: ProducerKind,
     pub steps: Vec<Step>,
 }
 
 /// A client's producer semantics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Producer {
+pub enum ProducerKind {
     /// Retries each batch until it is acknowledged.
     #[default]
     Idempotent,
@@ -154,7 +154,7 @@ pub enum Operation {
     Transact(TransactionalProducer),
     Poll(Consumer),
     Subscribe(Member),
-    Stream(Stream),
+    Stream(ContinuousProducer),
     /// Moves a replica to one of its broker's log directories.
     Relocate {
         of: Partition,
@@ -201,7 +201,7 @@ pub enum Operation {
     Switch,
     /// Requests the latest feature level once. The cluster may reject the request.
     Finalize,
-    Plant(Defect),
+    Plant(RunnerFault),
     /// Waits until the given time since the start of the scenario.
     Wait {
         until_ms: u64,
@@ -210,7 +210,7 @@ pub enum Operation {
 
 /// A producer that writes until shortly after the last fault.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Stream {
+pub struct ContinuousProducer {
     pub to: Partition,
     /// How many keys the producer updates and deletes at random. With 0, its records have no key.
     pub keys: u32,
@@ -241,7 +241,7 @@ pub enum FaultKind {
     /// Cuts a broker's power in the middle of `activity`, such as a segment roll, after `changes`
     /// disk operations. Has no effect unless the broker starts that activity soon.
     PowerCutDuring {
-        activity: Activity,
+        activity: DiskActivity,
         changes: u32,
         on: Machine,
     },
@@ -269,7 +269,7 @@ pub enum FaultKind {
     /// A two-way network partition between one machine and all brokers or all controllers.
     Isolate {
         of: Machine,
-        from: Kind,
+        from: MachineRole,
     },
     /// Packet loss, per 1,000 packets. Lost packets arrive late, because TCP retransmits them.
     Losses {
@@ -324,10 +324,10 @@ pub enum OperatorFault {
     /// Copies every disk and exports the metadata.
     Backup,
     /// Kills the servers and replaces their data permanently. They restart when the fault ends.
-    Replace { disks: Disks, with: Contents },
+    Replace { disks: AffectedDisks, with: DiskContents },
     /// Temporarily swaps the contents of `disks` for `with`. The servers restart at the swap, and
     /// again with their original data when the fault ends.
-    Exchange { disks: Disks, with: Contents },
+    Exchange { disks: AffectedDisks, with: DiskContents },
     /// Restarts the controllers with a mistyped ZooKeeper chroot until the fault ends. If ZooKeeper
     /// is not configured, they get an empty metadata store for that time instead.
     WrongChroot,
@@ -344,9 +344,8 @@ pub enum OperatorFault {
     Recover,
 }
 
-/// The disks that an [`OperatorFault`] affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Disks {
+pub enum AffectedDisks {
     /// The disks of the ZooKeeper ensemble or of all controllers, whichever holds the metadata.
     Store,
     Ensemble,
@@ -356,7 +355,7 @@ pub enum Disks {
 
 /// What an [`OperatorFault`] puts on a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Contents {
+pub enum DiskContents {
     /// A newly formatted disk with the same cluster id.
     Empty,
     /// The disk's contents at the last [`OperatorFault::Backup`].
@@ -376,9 +375,8 @@ pub enum Machine {
     Clients,
 }
 
-/// The role of a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum MachineRole {
     Brokers,
     Controllers,
 }
@@ -421,7 +419,7 @@ impl History {
     }
 
     /// Whether the scenario switches between ZooKeeper and raft mode.
-    pub fn switches(&self) -> bool {
+    pub fn has_mode_switch(&self) -> bool {
         let mut steps = self.clients.iter().flat_map(|client| &client.steps);
         steps.any(|step| step.operation == Operation::Switch)
     }
@@ -439,8 +437,8 @@ impl History {
         self.operator_faults().any(|fault| {
             matches!(
                 fault,
-                OperatorFault::Replace { with: Contents::Foreign, .. }
-                    | OperatorFault::Exchange { with: Contents::Foreign, .. }
+                OperatorFault::Replace { with: DiskContents::Foreign, .. }
+                    | OperatorFault::Exchange { with: DiskContents::Foreign, .. }
             )
         })
     }

@@ -4,74 +4,75 @@
 //! topic that is recreated while its old checkpoints still exist, or a clock jump while a group has
 //! members. Each function here builds one such scenario, and randomizes the remaining details.
 
-use super::generate::{Draw, KEYS, setting};
+use super::generate::{KEYS, ScenarioRng, setting};
 use super::{
-    Client, Fault, FaultKind, History, Kind, Machine, Operation, Partition, Producer, Step, Topic,
+    Client, Fault, FaultKind, History, Machine, MachineRole, Operation, Partition, ProducerKind,
+    Step, Topic,
 };
 
-type Situation = fn(&mut Draw, &mut History);
+type TargetedScenario = fn(&mut ScenarioRng, &mut History);
 
-const ALL: [Situation; 16] = [
-    created_again,
-    alone_in_sync,
-    woken_from_rest,
-    back_before_the_controller,
+const ALL: [TargetedScenario; 16] = [
+    recreated_topic,
+    isr_shrinks_to_leader,
+    produce_to_idle_partition,
+    broker_catches_up_while_fenced,
     isolated_leader,
-    replaced_unheard,
+    stale_leader_receives_writes,
     isolated_controller,
-    deaf_broker,
-    members_and_clocks,
-    end_of_a_new_leader,
-    deleted_when_a_controller_dies,
-    damaged_only_replica,
+    controller_responses_are_lost,
+    clock_jumps_with_group_members,
+    list_offsets_on_new_leader,
+    controller_dies_during_topic_deletion,
+    corrupt_only_replica,
     unreadable_only_replica,
-    compacted_after_damage,
+    corrupt_compacted_replica,
     backlog_of_many_partitions,
-    leaders_die_in_turn,
+    successive_leaders_die,
 ];
 
 const TOPIC: &str = "s";
 const BROKERS: [usize; 3] = [1, 2, 3];
 
 /// Adds the clients and faults of one randomly chosen scenario from `ALL` to `history`.
-pub(super) fn add(draw: &mut Draw, history: &mut History) {
-    let situation = *draw.one_of(&ALL);
-    situation(draw, history);
+pub(super) fn add_targeted_scenario(rng: &mut ScenarioRng, history: &mut History) {
+    let situation = *rng.one_of(&ALL);
+    situation(rng, history);
 }
 
 /// A topic is deleted and recreated. The new topic must inherit neither committed offsets nor the
 /// brokers' checkpoints.
-fn created_again(draw: &mut Draw, history: &mut History) {
-    let again_ms = draw.between(2_000, 4_000);
-    let kind = draw.below(3);
+fn recreated_topic(rng: &mut ScenarioRng, history: &mut History) {
+    let again_ms = rng.between(2_000, 4_000);
+    let kind = rng.below(3);
     let (trims, hangs, compacts) = (kind == 0, kind == 1, kind == 2);
-    let settings = if compacts { compaction(draw) } else { Vec::new() };
-    add_topic(draw, history, 1, &settings);
-    let key = compacts.then(|| draw.below(KEYS) as u32);
+    let settings = if compacts { compaction_settings(rng) } else { Vec::new() };
+    add_topic(rng, history, 1, &settings);
+    let key = compacts.then(|| rng.below(KEYS) as u32);
     let mut steps = vec![
-        step(produce(0, 10, 100, key), draw.between(2, 10) as u32, 10),
+        step(produce(0, 10, 100, key), rng.between(2, 10) as u32, 10),
         once(Operation::Read { from: partition(0) }),
     ];
     // Commit for two groups, which map to different `__consumer_offsets` partitions and so often
     // have different coordinators.
     steps.extend(["g", "h"].map(|group| once(commit(group))));
     if trims {
-        steps.push(once(Operation::Trim { of: partition(0), keep: draw.below(3) as u32 }));
+        steps.push(once(Operation::Trim { of: partition(0), keep: rng.below(3) as u32 }));
         // Time the checkpoints so that brokers write one before the topic is deleted, and are
         // killed before the next.
-        history.set("replica.high.watermark.checkpoint.interval.ms", draw.between(800, 1_500));
+        history.set("replica.high.watermark.checkpoint.interval.ms", rng.between(800, 1_500));
         for broker in BROKERS {
             let kill = FaultKind::Kill(Machine::Broker(broker));
-            add_fault(history, again_ms + draw.between(50, 300), 500, kill);
+            add_fault(history, again_ms + rng.between(50, 300), 500, kill);
         }
     } else if hangs {
         // Freeze two brokers, or freeze one and kill another. A group coordinator then either
         // receives the topic's deletion and recreation in one update, or fails over at that moment.
         // Leave broker 1 running, because clients contact it first.
-        let others = draw.some_of(&BROKERS[1..], 2);
+        let others = rng.some_of(&BROKERS[1..], 2);
         let (frozen, other) = (Machine::Broker(others[0]), Machine::Broker(others[1]));
         add_fault(history, again_ms - 500, 1_500, FaultKind::Freeze(frozen));
-        match draw.one_in(2) {
+        match rng.one_in(2) {
             true => add_fault(history, again_ms - 400, 1_500, FaultKind::Freeze(other)),
             false => add_fault(history, again_ms - 400, 2_500, FaultKind::Kill(other)),
         }
@@ -80,31 +81,31 @@ fn created_again(draw: &mut Draw, history: &mut History) {
         wait(again_ms),
         once(Operation::Delete { topic: TOPIC.into() }),
         once(Operation::Create { topic: TOPIC.into() }),
-        step(produce(0, 1, 100, key), draw.between(1, 10) as u32, 5),
+        step(produce(0, 1, 100, key), rng.between(1, 10) as u32, 5),
     ]);
     if let Some(key) = key {
         steps.push(once(Operation::Erase { to: partition(0), key }));
-        steps.push(step(produce(0, 10, 10, Some(KEYS as u32)), draw.between(10, 30) as u32, 50));
+        steps.push(step(produce(0, 10, 10, Some(KEYS as u32)), rng.between(10, 30) as u32, 50));
     }
-    steps.extend(["g", "h"].map(|group| once(committed(group))));
-    add_client(history, Producer::Idempotent, steps);
+    steps.extend(["g", "h"].map(|group| once(fetch_committed_offset(group))));
+    add_client(history, ProducerKind::Idempotent, steps);
 }
 
 /// Two of three brokers are unavailable long enough to leave the ISRs, while a client produces.
-fn alone_in_sync(draw: &mut Draw, history: &mut History) {
-    add_topic(draw, history, 1, &[]);
-    let at_ms = draw.between(100, 1_000);
-    let gone = draw.some_of(&BROKERS, 2);
+fn isr_shrinks_to_leader(rng: &mut ScenarioRng, history: &mut History) {
+    add_topic(rng, history, 1, &[]);
+    let at_ms = rng.between(100, 1_000);
+    let gone = rng.some_of(&BROKERS, 2);
     for broker in gone {
-        let lasts_ms = draw.between(6_500, 8_000);
+        let lasts_ms = rng.between(6_500, 8_000);
         add_fault(
             history,
-            at_ms + draw.below(300),
+            at_ms + rng.below(300),
             lasts_ms,
             FaultKind::Kill(Machine::Broker(broker)),
         );
     }
-    let producer = *draw.one_of(&[Producer::Once, Producer::Idempotent]);
+    let producer = *rng.one_of(&[ProducerKind::Once, ProducerKind::Idempotent]);
     let steps = vec![
         step(produce(0, 1, 100, None), 5, 20),
         wait(at_ms + 5_500),
@@ -115,102 +116,106 @@ fn alone_in_sync(draw: &mut Draw, history: &mut History) {
 
 /// A partition is idle for longer than the maximum follower lag. Then a client produces while a
 /// follower stalls briefly.
-fn woken_from_rest(draw: &mut Draw, history: &mut History) {
-    let lag_ms = draw.between(2_000, 4_000);
+fn produce_to_idle_partition(rng: &mut ScenarioRng, history: &mut History) {
+    let lag_ms = rng.between(2_000, 4_000);
     history.set("replica.lag.time.max.ms", lag_ms);
-    let partitions = draw.between(2, 4) as i32;
-    add_topic(draw, history, partitions, &[]);
-    let awake_ms = lag_ms + draw.between(500, 2_000);
+    let partitions = rng.between(2, 4) as i32;
+    add_topic(rng, history, partitions, &[]);
+    let awake_ms = lag_ms + rng.between(500, 2_000);
     let each =
         |pause_ms| (0..partitions).map(move |it| step(produce(it, 1, 10, None), 1, pause_ms));
     let steps = each(0).chain([wait(awake_ms)]).chain(each(50)).collect();
-    add_client(history, Producer::Hasty, steps);
-    let frozen = Machine::Broker(*draw.one_of(&BROKERS));
+    add_client(history, ProducerKind::Hasty, steps);
+    let frozen = Machine::Broker(*rng.one_of(&BROKERS));
     add_fault(history, awake_ms - 100, lag_ms - 500, FaultKind::Freeze(frozen));
 }
 
 /// Scenario: a broker restarts, and its replicas catch up before the controller can unfence it.
-fn back_before_the_controller(draw: &mut Draw, history: &mut History) {
-    let partitions = draw.between(1, 3) as i32;
-    add_topic(draw, history, partitions, &[]);
+fn broker_catches_up_while_fenced(rng: &mut ScenarioRng, history: &mut History) {
+    let partitions = rng.between(1, 3) as i32;
+    add_topic(rng, history, partitions, &[]);
     let steps = (0..partitions).map(|it| step(produce(it, 1, 100, None), 3, 20));
-    add_client(history, Producer::Once, steps.collect());
-    let (at_ms, lasts_ms) = (draw.between(500, 5_000), draw.between(200, 600));
-    add_fault(history, at_ms, lasts_ms, FaultKind::Kill(Machine::Broker(*draw.one_of(&BROKERS))));
-    let back_ms = at_ms + lasts_ms + draw.between(8, 16);
-    let frozen_ms = draw.between(1_000, 2_500);
+    add_client(history, ProducerKind::Once, steps.collect());
+    let (at_ms, lasts_ms) = (rng.between(500, 5_000), rng.between(200, 600));
+    add_fault(history, at_ms, lasts_ms, FaultKind::Kill(Machine::Broker(*rng.one_of(&BROKERS))));
+    let back_ms = at_ms + lasts_ms + rng.between(8, 16);
+    let frozen_ms = rng.between(1_000, 2_500);
     for controller in 1..=history.controllers {
         add_fault(history, back_ms, frozen_ms, FaultKind::Freeze(Machine::Controller(controller)));
     }
 }
 
 /// Scenario: a leader can reach clients and controllers, but none of its followers.
-fn isolated_leader(draw: &mut Draw, history: &mut History) {
-    add_topic(draw, history, 3, &[]);
-    let at_ms = draw.between(500, 2_000);
-    let isolated = Machine::Broker(*draw.one_of(&BROKERS));
+fn isolated_leader(rng: &mut ScenarioRng, history: &mut History) {
+    add_topic(rng, history, 3, &[]);
+    let at_ms = rng.between(500, 2_000);
+    let isolated = Machine::Broker(*rng.one_of(&BROKERS));
     add_fault(
         history,
         at_ms,
-        draw.between(9_000, 10_000),
-        FaultKind::Isolate { of: isolated, from: Kind::Brokers },
+        rng.between(9_000, 10_000),
+        FaultKind::Isolate { of: isolated, from: MachineRole::Brokers },
     );
     let each = (0..3).map(|it| step(produce(it, 1, 100, None), 1, 200));
     let steps = each.clone().chain([wait(at_ms + 1_000)]).chain(each.clone()).collect();
-    add_client(history, Producer::Idempotent, steps);
+    add_client(history, ProducerKind::Idempotent, steps);
 }
 
 /// A leader is partitioned from the controllers and replaced, but clients still produce to it. If
 /// it was the only ISR member, an out-of-sync replica takes over.
-fn replaced_unheard(draw: &mut Draw, history: &mut History) {
-    add_topic(draw, history, 1, &[]);
+fn stale_leader_receives_writes(rng: &mut ScenarioRng, history: &mut History) {
+    add_topic(rng, history, 1, &[]);
     let brokers = replicas(history);
-    let at_ms = draw.between(200, 1_000);
-    if draw.one_in(2) {
+    let at_ms = rng.between(200, 1_000);
+    if rng.one_in(2) {
         // Stop both followers until after the leader's broker session has expired.
         for (follower, later_ms) in brokers[1..].iter().zip([0, 100]) {
             add_fault(history, at_ms + later_ms, 4_500, FaultKind::Terminate(*follower));
         }
     }
-    let unheard = FaultKind::Isolate { of: brokers[0], from: Kind::Controllers };
+    let unheard = FaultKind::Isolate { of: brokers[0], from: MachineRole::Controllers };
     add_fault(history, at_ms + 500, 11_000, unheard);
     let write = |times, pause_ms| step(produce(0, 1, 100, None), times, pause_ms);
-    add_client(history, Producer::Hasty, vec![write(10, 20), wait(at_ms + 1_000), write(22, 500)]);
+    add_client(
+        history,
+        ProducerKind::Hasty,
+        vec![write(10, 20), wait(at_ms + 1_000), write(22, 500)],
+    );
 }
 
 /// Scenario: the active controller can reach the other controllers, but none of the brokers.
-fn isolated_controller(draw: &mut Draw, history: &mut History) {
+fn isolated_controller(rng: &mut ScenarioRng, history: &mut History) {
     history.controllers = 3;
-    add_topic(draw, history, 1, &[]);
-    let of = Machine::Controller(draw.between(1, 3) as usize);
-    let isolated = FaultKind::Isolate { of, from: Kind::Brokers };
-    add_fault(history, draw.between(500, 2_000), draw.between(9_000, 10_000), isolated);
+    add_topic(rng, history, 1, &[]);
+    let of = Machine::Controller(rng.between(1, 3) as usize);
+    let isolated = FaultKind::Isolate { of, from: MachineRole::Brokers };
+    add_fault(history, rng.between(500, 2_000), rng.between(9_000, 10_000), isolated);
     let steps = vec![step(produce(0, 1, 100, None), 5, 2_000)];
-    add_client(history, Producer::Once, steps);
+    add_client(history, ProducerKind::Once, steps);
 }
 
 /// The controller receives a broker's requests, but the responses are lost.
-fn deaf_broker(draw: &mut Draw, history: &mut History) {
+fn controller_responses_are_lost(rng: &mut ScenarioRng, history: &mut History) {
     history.controllers = 1;
-    add_topic(draw, history, 1, &[]);
-    let broker = Machine::Broker(*draw.one_of(&BROKERS));
+    add_topic(rng, history, 1, &[]);
+    let broker = Machine::Broker(*rng.one_of(&BROKERS));
     let deaf = FaultKind::Cut { from: Machine::Controller(1), to: broker };
-    add_fault(history, draw.between(500, 2_000), draw.between(9_000, 10_000), deaf);
-    add_client(history, Producer::Once, vec![step(produce(0, 1, 100, None), 5, 2_000)]);
+    add_fault(history, rng.between(500, 2_000), rng.between(9_000, 10_000), deaf);
+    add_client(history, ProducerKind::Once, vec![step(produce(0, 1, 100, None), 5, 2_000)]);
 }
 
 /// Scenario: the wall clocks of all machines jump while groups have members. It uses several
 /// members, because a coordinator that relied on the wall clock would evict one member while
 /// handling another's request.
-fn members_and_clocks(draw: &mut Draw, history: &mut History) {
-    for _ in 0..draw.between(2, 4) {
-        let stay_ms = draw.between(4_000, 7_000);
-        let join = Operation::Join { group: draw.one_of(&["m", "n"]).to_string(), stay_ms };
-        add_client(history, Producer::Once, vec![once(join)]);
+fn clock_jumps_with_group_members(rng: &mut ScenarioRng, history: &mut History) {
+    for _ in 0..rng.between(2, 4) {
+        let stay_ms = rng.between(4_000, 7_000);
+        let join = Operation::Join { group: rng.one_of(&["m", "n"]).to_string(), stay_ms };
+        add_client(history, ProducerKind::Once, vec![once(join)]);
     }
-    let (at_ms, lasts_ms) = (draw.between(1_000, 2_500), draw.between(500, 5_000));
-    let jump_ms = draw.between(7_000, 600_000) as i64;
-    let ahead_ms = if draw.one_in(3) { -jump_ms } else { jump_ms };
+    let (at_ms, lasts_ms) = (rng.between(1_000, 2_500), rng.between(500, 5_000));
+    let jump_ms = rng.between(7_000, 600_000) as i64;
+    let ahead_ms = if rng.one_in(3) { -jump_ms } else { jump_ms };
     for broker in BROKERS {
         let jump = FaultKind::Clock { of: Machine::Broker(broker), ahead_ms };
         add_fault(history, at_ms, lasts_ms, jump);
@@ -219,67 +224,67 @@ fn members_and_clocks(draw: &mut Draw, history: &mut History) {
 
 /// Scenario: a leader dies while one of its followers hangs, and clients request the end offset
 /// before the new leader has an up-to-date high watermark.
-fn end_of_a_new_leader(draw: &mut Draw, history: &mut History) {
-    add_topic(draw, history, 1, &[]);
+fn list_offsets_on_new_leader(rng: &mut ScenarioRng, history: &mut History) {
+    add_topic(rng, history, 1, &[]);
     let brokers = replicas(history);
-    let at_ms = draw.between(100, 600);
+    let at_ms = rng.between(100, 600);
     add_fault(history, at_ms, 1_500, FaultKind::Freeze(brokers[2]));
     // Kill the leader right after freezing the follower. With one more fetch, the next leader would
     // receive the latest high watermark.
-    add_fault(history, at_ms + draw.between(1, 5), 800, FaultKind::Kill(brokers[0]));
-    let write = step(produce(0, 1, 10, None), 80, draw.between(3, 8));
-    add_client(history, Producer::Once, vec![write]);
-    let ask = step(Operation::End { of: partition(0) }, 150, draw.between(3, 6));
-    add_client(history, Producer::Once, vec![ask]);
+    add_fault(history, at_ms + rng.between(1, 5), 800, FaultKind::Kill(brokers[0]));
+    let write = step(produce(0, 1, 10, None), 80, rng.between(3, 8));
+    add_client(history, ProducerKind::Once, vec![write]);
+    let ask = step(Operation::End { of: partition(0) }, 150, rng.between(3, 6));
+    add_client(history, ProducerKind::Once, vec![ask]);
 }
 
 /// A controller deletes a topic and loses power before it reports the result, so the deletion is
 /// retried. Meanwhile, another client has recreated the topic.
-fn deleted_when_a_controller_dies(draw: &mut Draw, history: &mut History) {
+fn controller_dies_during_topic_deletion(rng: &mut ScenarioRng, history: &mut History) {
     history.controllers = 1;
-    add_topic(draw, history, 1, &[]);
-    let at_ms = draw.between(500, 3_000);
+    add_topic(rng, history, 1, &[]);
+    let at_ms = rng.between(500, 3_000);
     let controller = Machine::Controller(1);
     // Drop the controller's responses to broker 1, which clients contact first.
     let unheard = FaultKind::Cut { from: controller, to: Machine::Broker(1) };
     add_fault(history, at_ms - 20, 300, unheard);
-    add_fault(history, at_ms + draw.between(12, 40), 100, FaultKind::PowerCut(controller));
+    add_fault(history, at_ms + rng.between(12, 40), 100, FaultKind::PowerCut(controller));
     let delete = vec![wait(at_ms), once(Operation::Delete { topic: TOPIC.into() })];
-    add_client(history, Producer::Once, delete);
+    add_client(history, ProducerKind::Once, delete);
     let create = Operation::Create { topic: TOPIC.into() };
-    let create = vec![wait(at_ms + draw.between(5, 15)), once(create)];
-    add_client(history, Producer::Once, create);
+    let create = vec![wait(at_ms + rng.between(5, 15)), once(create)];
+    add_client(history, ProducerKind::Once, create);
 }
 
 /// The only replica of a partition has a corrupt block. It may return an error, but must not serve
 /// wrong records.
-fn damaged_only_replica(draw: &mut Draw, history: &mut History) {
+fn corrupt_only_replica(rng: &mut ScenarioRng, history: &mut History) {
     let settings = [("min.insync.replicas", "1"), ("flush.messages", "1"), ("segment.ms", "100")];
     let settings = settings.map(|(key, value)| (key, value.to_owned()));
-    let broker = *draw.one_of(&BROKERS);
-    add_topic(draw, history, 1, &settings);
+    let broker = *rng.one_of(&BROKERS);
+    add_topic(rng, history, 1, &settings);
     history.topics.last_mut().expect("just added").replicas = vec![broker as i32];
-    history.set("replica.high.watermark.checkpoint.interval.ms", draw.between(200, 1_000));
+    history.set("replica.high.watermark.checkpoint.interval.ms", rng.between(200, 1_000));
     let steps = vec![
-        step(produce(0, 1, 100, None), draw.between(10, 40) as u32, 20),
+        step(produce(0, 1, 100, None), rng.between(10, 40) as u32, 20),
         wait(4_000),
         once(Operation::End { of: partition(0) }),
     ];
-    add_client(history, Producer::Once, steps);
+    add_client(history, ProducerKind::Once, steps);
     let on = Machine::Broker(broker);
-    add_fault(history, draw.between(2_000, 3_000), 300, FaultKind::Damage { of: partition(0), on });
+    add_fault(history, rng.between(2_000, 3_000), 300, FaultKind::Damage { of: partition(0), on });
 }
 
 /// Scenario: the only replica of a partition is unreadable when its broker starts, and readable at
 /// the next start. The broker must not create an empty log for the partition in between.
-fn unreadable_only_replica(draw: &mut Draw, history: &mut History) {
-    add_topic(draw, history, 1, &[("min.insync.replicas", "1".to_owned())]);
-    let broker = *draw.one_of(&BROKERS);
+fn unreadable_only_replica(rng: &mut ScenarioRng, history: &mut History) {
+    add_topic(rng, history, 1, &[("min.insync.replicas", "1".to_owned())]);
+    let broker = *rng.one_of(&BROKERS);
     history.topics.last_mut().expect("just added").replicas = vec![broker as i32];
-    let at_ms = draw.between(1_000, 2_000);
-    let write = step(produce(0, 1, 100, None), draw.between(10, 40) as u32, 20);
+    let at_ms = rng.between(1_000, 2_000);
+    let write = step(produce(0, 1, 100, None), rng.between(10, 40) as u32, 20);
     let steps = vec![write, wait(at_ms + 2_500), once(Operation::End { of: partition(0) })];
-    add_client(history, Producer::Once, steps);
+    add_client(history, ProducerKind::Once, steps);
     let on = Machine::Broker(broker);
     add_fault(history, at_ms, 200, FaultKind::Kill(on));
     add_fault(history, at_ms + 50, 800, FaultKind::Unreadable { of: partition(0), on });
@@ -288,68 +293,73 @@ fn unreadable_only_replica(draw: &mut Draw, history: &mut History) {
 
 /// Scenario: a replica of a compacted partition loses records to a corrupt block, and must fetch
 /// them again, possibly uncompacted.
-fn compacted_after_damage(draw: &mut Draw, history: &mut History) {
-    let settings = compaction(draw);
-    add_topic(draw, history, 1, &settings);
-    history.set("log.cleaner.backoff.ms", draw.between(50, 300));
+fn corrupt_compacted_replica(rng: &mut ScenarioRng, history: &mut History) {
+    let settings = compaction_settings(rng);
+    add_topic(rng, history, 1, &settings);
+    history.set("log.cleaner.backoff.ms", rng.between(50, 300));
     let mut steps = Vec::new();
-    for _ in 0..draw.between(5, 8) {
-        let key = Some(draw.below(KEYS) as u32);
-        steps.push(step(produce(0, 5, 50, key), draw.between(2, 6) as u32, 50));
-        steps.push(once(Operation::Erase { to: partition(0), key: draw.below(KEYS) as u32 }));
+    for _ in 0..rng.between(5, 8) {
+        let key = Some(rng.below(KEYS) as u32);
+        steps.push(step(produce(0, 5, 50, key), rng.between(2, 6) as u32, 50));
+        steps.push(once(Operation::Erase { to: partition(0), key: rng.below(KEYS) as u32 }));
     }
     steps.push(step(produce(0, 10, 50, Some(KEYS as u32)), 10, 100));
-    add_client(history, Producer::Idempotent, steps);
-    let on = Machine::Broker(*draw.one_of(&BROKERS));
-    add_fault(history, draw.between(500, 2_500), 100, FaultKind::Damage { of: partition(0), on });
+    add_client(history, ProducerKind::Idempotent, steps);
+    let on = Machine::Broker(*rng.one_of(&BROKERS));
+    add_fault(history, rng.between(500, 2_500), 100, FaultKind::Damage { of: partition(0), on });
 }
 
 /// Scenario: a broker with many idle partitions comes back after an outage. In each partition, it
 /// lags by more than fits into one fetch response.
-fn backlog_of_many_partitions(draw: &mut Draw, history: &mut History) {
-    let response_bytes = draw.between(10_000, 40_000);
+fn backlog_of_many_partitions(rng: &mut ScenarioRng, history: &mut History) {
+    let response_bytes = rng.between(10_000, 40_000);
     history.set("replica.fetch.response.max.bytes", response_bytes);
-    history.set("replica.fetch.max.bytes", draw.between(5_000, response_bytes));
-    let partitions = draw.between(4, 8) as i32;
-    add_topic(draw, history, partitions, &[]);
+    history.set("replica.fetch.max.bytes", rng.between(5_000, response_bytes));
+    let partitions = rng.between(4, 8) as i32;
+    add_topic(rng, history, partitions, &[]);
     let write = |it| step(produce(it, 1, 9_000, None), 4, 0);
     add_client(
         history,
-        Producer::Once,
+        ProducerKind::Once,
         [wait(400)].into_iter().chain((0..partitions).map(write)).collect(),
     );
-    add_fault(history, 200, 1_500, FaultKind::Kill(Machine::Broker(*draw.one_of(&BROKERS))));
+    add_fault(history, 200, 1_500, FaultKind::Kill(Machine::Broker(*rng.one_of(&BROKERS))));
 }
 
 /// Successive leaders die while a producer keeps writing, and retries some records on the next
 /// leader.
-fn leaders_die_in_turn(draw: &mut Draw, history: &mut History) {
-    add_topic(draw, history, 1, &[]);
-    let write = step(produce(0, 1, 100, None), 400, draw.below(3));
-    add_client(history, Producer::Idempotent, vec![write]);
+fn successive_leaders_die(rng: &mut ScenarioRng, history: &mut History) {
+    add_topic(rng, history, 1, &[]);
+    let write = step(produce(0, 1, 100, None), 400, rng.below(3));
+    add_client(history, ProducerKind::Idempotent, vec![write]);
     for (broker, turn) in replicas(history).into_iter().zip(0..) {
-        let at_ms = 100 + turn * 500 + draw.below(300);
+        let at_ms = 100 + turn * 500 + rng.below(300);
         add_fault(history, at_ms, 200, FaultKind::Kill(broker));
     }
 }
 
-fn compaction(draw: &mut Draw) -> Vec<(&'static str, String)> {
+fn compaction_settings(rng: &mut ScenarioRng) -> Vec<(&'static str, String)> {
     vec![
         ("cleanup.policy", "compact".to_owned()),
         ("min.cleanable.dirty.ratio", "0.01".to_owned()),
-        ("internal.segment.bytes", draw.between(1_000, 3_000).to_string()),
-        ("delete.retention.ms", draw.between(150, 500).to_string()),
+        ("internal.segment.bytes", rng.between(1_000, 3_000).to_string()),
+        ("delete.retention.ms", rng.between(150, 500).to_string()),
     ]
 }
 
-fn add_topic(draw: &mut Draw, history: &mut History, partitions: i32, settings: &[(&str, String)]) {
+fn add_topic(
+    rng: &mut ScenarioRng,
+    history: &mut History,
+    partitions: i32,
+    settings: &[(&str, String)],
+) {
     let mut replicas = vec![1, 2, 3];
-    replicas.rotate_left(draw.below(3) as usize);
+    replicas.rotate_left(rng.below(3) as usize);
     let settings = settings.iter().map(|(key, value)| setting(key, value)).collect();
     history.topics.push(Topic { name: TOPIC.to_owned(), partitions, replicas, settings });
 }
 
-pub(super) fn add_client(history: &mut History, producer: Producer, steps: Vec<Step>) {
+pub(super) fn add_client(history: &mut History, producer: ProducerKind, steps: Vec<Step>) {
     history.clients.push(Client { producer, steps });
 }
 
@@ -375,7 +385,7 @@ fn commit(group: &str) -> Operation {
     Operation::Commit { group: group.to_owned(), of: partition(0) }
 }
 
-fn committed(group: &str) -> Operation {
+fn fetch_committed_offset(group: &str) -> Operation {
     Operation::Committed { group: group.to_owned(), of: partition(0) }
 }
 

@@ -2,14 +2,14 @@
 //! overlap freely.
 //!
 //! No combination of faults is excluded. Each seed selects its own settings and a few kinds of
-//! faults, biased by its fault `Family`. The checker determines which guarantees remain
+//! faults, biased by its fault `FaultFamily`. The checker determines which guarantees remain
 //! (`faults/losses`).
 
-use super::generate::{Draw, setting};
+use super::generate::{ScenarioRng, setting};
 use super::situations::{add_client, add_fault, once, step, wait};
 use super::{
-    Activity, Contents, Disks, Family, FaultKind, History, Machine, Operation, OperatorFault,
-    Partition, Producer, Stream, Topic, TransactionalProducer,
+    AffectedDisks, ContinuousProducer, DiskActivity, DiskContents, FaultFamily, FaultKind, History,
+    Machine, Operation, OperatorFault, Partition, ProducerKind, Topic, TransactionalProducer,
 };
 
 /// Clients write for this long before each round of faults.
@@ -18,7 +18,7 @@ const WARM_UP_MS: u64 = 1_000;
 const ROUND_MS: u64 = 6_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum StorageFaultKind {
     Kill,
     /// A broker is killed again shortly after each start.
     CrashLoop,
@@ -45,46 +45,46 @@ enum Kind {
 }
 
 /// The fault kinds to draw from. Those that can lose data are repeated, to make them more likely.
-const KINDS: [Kind; 20] = [
-    Kind::Kill,
-    Kind::CrashLoop,
-    Kind::CrashLoop,
-    Kind::Terminate,
-    Kind::PowerCut,
-    Kind::PowerCut,
-    Kind::PowerCutDuring,
-    Kind::PowerCutDuring,
-    Kind::Freeze,
-    Kind::Network,
-    Kind::Clock,
-    Kind::Controller,
-    Kind::BadDisk,
-    Kind::Corrupt,
-    Kind::Corrupt,
-    Kind::DiskSize,
-    Kind::LostDirectory,
-    Kind::LostDirectory,
-    Kind::LostDisk,
-    Kind::RestoredDisk,
+const KINDS: [StorageFaultKind; 20] = [
+    StorageFaultKind::Kill,
+    StorageFaultKind::CrashLoop,
+    StorageFaultKind::CrashLoop,
+    StorageFaultKind::Terminate,
+    StorageFaultKind::PowerCut,
+    StorageFaultKind::PowerCut,
+    StorageFaultKind::PowerCutDuring,
+    StorageFaultKind::PowerCutDuring,
+    StorageFaultKind::Freeze,
+    StorageFaultKind::Network,
+    StorageFaultKind::Clock,
+    StorageFaultKind::Controller,
+    StorageFaultKind::BadDisk,
+    StorageFaultKind::Corrupt,
+    StorageFaultKind::Corrupt,
+    StorageFaultKind::DiskSize,
+    StorageFaultKind::LostDirectory,
+    StorageFaultKind::LostDirectory,
+    StorageFaultKind::LostDisk,
+    StorageFaultKind::RestoredDisk,
 ];
 
 /// The fault kinds that make a broker or its data unavailable.
-const OUTAGES: [Kind; 7] = [
-    Kind::Kill,
-    Kind::CrashLoop,
-    Kind::CrashLoop,
-    Kind::PowerCut,
-    Kind::PowerCut,
-    Kind::LostDirectory,
-    Kind::LostDisk,
+const OUTAGES: [StorageFaultKind; 7] = [
+    StorageFaultKind::Kill,
+    StorageFaultKind::CrashLoop,
+    StorageFaultKind::CrashLoop,
+    StorageFaultKind::PowerCut,
+    StorageFaultKind::PowerCut,
+    StorageFaultKind::LostDirectory,
+    StorageFaultKind::LostDisk,
 ];
 
-/// The generator parameters that a fault `Family` fixes or biases. All others are random.
+/// The generator parameters that a fault `FaultFamily` fixes or biases. All others are random.
 #[derive(Clone, Copy)]
-struct Focus {
+struct FamilyParameters {
     /// The fault kinds that every scenario of this fault family contains. A scenario may add one
     /// more kind at random.
-    kinds: &'static [Kind],
+    kinds: &'static [StorageFaultKind],
     brokers: &'static [usize],
     replication_factors: &'static [usize],
     /// Whether topics are compacted. `None` chooses at random.
@@ -93,8 +93,8 @@ struct Focus {
     is_dense: bool,
 }
 
-impl Focus {
-    fn of(family: Option<Family>, draw: &mut Draw) -> Self {
+impl FamilyParameters {
+    fn of(family: Option<FaultFamily>, rng: &mut ScenarioRng) -> Self {
         let any = Self {
             kinds: &[],
             brokers: &[1, 2, 2, 3, 3, 3, 4, 5],
@@ -105,26 +105,48 @@ impl Focus {
         let small = Self { brokers: &[1, 2, 2, 2, 3], is_dense: true, ..any };
         let replicated = Self { brokers: &[2, 3, 3], replication_factors: &[2, 3], ..any };
         let compacted = Self { compacted: Some(true), ..replicated };
-        let Some(family) = family else { return if draw.one_in(3) { small } else { any } };
+        let Some(family) = family else { return if rng.one_in(3) { small } else { any } };
         match family {
-            Family::Roll => Self { kinds: &[Kind::PowerCutDuring; 3], ..compacted },
-            Family::Return => Self { kinds: &[Kind::RestoredDisk, Kind::Stray], ..compacted },
-            Family::Pipeline => {
-                Self { kinds: &[Kind::Kill, Kind::Terminate], compacted: Some(false), ..replicated }
+            FaultFamily::Roll => {
+                Self { kinds: &[StorageFaultKind::PowerCutDuring; 3], ..compacted }
             }
-            Family::Directories => {
-                Self { kinds: &[Kind::LostDirectory, Kind::LostDirectory, Kind::LostDisk], ..small }
+            FaultFamily::Return => Self {
+                kinds: &[StorageFaultKind::RestoredDisk, StorageFaultKind::Stray],
+                ..compacted
+            },
+            FaultFamily::Pipeline => Self {
+                kinds: &[StorageFaultKind::Kill, StorageFaultKind::Terminate],
+                compacted: Some(false),
+                ..replicated
+            },
+            FaultFamily::Directories => Self {
+                kinds: &[
+                    StorageFaultKind::LostDirectory,
+                    StorageFaultKind::LostDirectory,
+                    StorageFaultKind::LostDisk,
+                ],
+                ..small
+            },
+            FaultFamily::Overlap => Self {
+                kinds: &[StorageFaultKind::CrashLoop, StorageFaultKind::PowerCut],
+                is_dense: true,
+                ..replicated
+            },
+            FaultFamily::Unclean => {
+                Self { kinds: &[StorageFaultKind::Alternation], brokers: &[4], ..replicated }
             }
-            Family::Overlap => {
-                Self { kinds: &[Kind::CrashLoop, Kind::PowerCut], is_dense: true, ..replicated }
-            }
-            Family::Unclean => Self { kinds: &[Kind::Alternation], brokers: &[4], ..replicated },
-            Family::Corruption => Self { kinds: &[Kind::Corrupt], ..replicated },
-            Family::CrashPoint => {
-                Self { kinds: &[Kind::PowerCutDuring; 3], compacted: Some(true), ..small }
-            }
-            Family::Healing => Self {
-                kinds: &[Kind::Absence, Kind::Absence, Kind::Controller],
+            FaultFamily::Corruption => Self { kinds: &[StorageFaultKind::Corrupt], ..replicated },
+            FaultFamily::CrashPoint => Self {
+                kinds: &[StorageFaultKind::PowerCutDuring; 3],
+                compacted: Some(true),
+                ..small
+            },
+            FaultFamily::Healing => Self {
+                kinds: &[
+                    StorageFaultKind::Absence,
+                    StorageFaultKind::Absence,
+                    StorageFaultKind::Controller,
+                ],
                 brokers: &[4, 4, 5],
                 ..replicated
             },
@@ -133,38 +155,38 @@ impl Focus {
 }
 
 struct Generator<'a> {
-    draw: &'a mut Draw,
-    family: Option<Family>,
-    focus: Focus,
+    rng: &'a mut ScenarioRng,
+    family: Option<FaultFamily>,
+    focus: FamilyParameters,
     history: History,
     /// The id of the broker that faults target more often than other brokers. It has a replica of
     /// the first topic.
     victim: i32,
 }
 
-pub(super) fn generate(draw: &mut Draw, seed: u64, family: Option<Family>) -> History {
-    let focus = Focus::of(family, draw);
+pub(super) fn generate(rng: &mut ScenarioRng, seed: u64, family: Option<FaultFamily>) -> History {
+    let focus = FamilyParameters::of(family, rng);
     let is_dense = focus.is_dense;
-    let count = if family.is_some() { draw.below(2) } else { draw.between(2, 4) };
-    let mut kinds = draw.some_of(if is_dense { &OUTAGES[..] } else { &KINDS }, count as usize);
+    let count = if family.is_some() { rng.below(2) } else { rng.between(2, 4) };
+    let mut kinds = rng.some_of(if is_dense { &OUTAGES[..] } else { &KINDS }, count as usize);
     kinds.extend(focus.kinds);
     let history = History {
         seed,
-        brokers: *draw.one_of(focus.brokers),
-        controllers: if draw.one_in(8) { 3 } else { 1 },
-        two_directories: kinds.contains(&Kind::LostDirectory) || draw.one_in(4),
+        brokers: *rng.one_of(focus.brokers),
+        controllers: if rng.one_in(8) { 3 } else { 1 },
+        two_directories: kinds.contains(&StorageFaultKind::LostDirectory) || rng.one_in(4),
         overlap: true,
         ..History::default()
     };
-    let mut generator = Generator { draw, family, focus, history, victim: 1 };
+    let mut generator = Generator { rng, family, focus, history, victim: 1 };
     generator.configure();
-    for name in ["a", "b"].into_iter().take(generator.draw.between(1, 2) as usize) {
+    for name in ["a", "b"].into_iter().take(generator.rng.between(1, 2) as usize) {
         generator.add_stream_topic(name);
     }
-    generator.victim = *generator.draw.one_of(&generator.history.topics[0].replicas);
-    let rounds = if is_dense { 3 } else { *generator.draw.one_of(&[1, 2, 2, 3]) };
+    generator.victim = *generator.rng.one_of(&generator.history.topics[0].replicas);
+    let rounds = if is_dense { 3 } else { *generator.rng.one_of(&[1, 2, 2, 3]) };
     generator.add_administrator(rounds);
-    if generator.draw.one_in(4) {
+    if generator.rng.one_in(4) {
         generator.add_transactions();
     }
     (0..rounds).for_each(|round| generator.add_round(round * ROUND_MS, &kinds, is_dense));
@@ -173,7 +195,7 @@ pub(super) fn generate(draw: &mut Draw, seed: u64, family: Option<Family>) -> Hi
 
 impl Generator<'_> {
     fn configure(&mut self) {
-        let Self { draw, history, .. } = self;
+        let Self { rng, history, .. } = self;
         let replicas = history.brokers.min(3);
         history.set("default.replication.factor", replicas);
         history.set("min.insync.replicas", replicas.min(2));
@@ -181,51 +203,51 @@ impl Generator<'_> {
         history.set("transaction.state.log.replication.factor", replicas);
         history.set("transaction.state.log.min.isr", replicas.min(2));
         history.set("transaction.state.log.num.partitions", 1);
-        history.set("log.cleaner.backoff.ms", draw.between(100, 600));
-        history.set("log.retention.check.interval.ms", draw.between(500, 2_000));
-        history.set("log.segment.delete.delay.ms", *draw.one_of(&[0, 500, 60_000]));
-        history.set("replica.high.watermark.checkpoint.interval.ms", draw.between(200, 2_000));
-        history.set("janus.log.rest.ms", draw.between(300, 3_000));
-        history.set("janus.unclean.recovery.timeout.ms", *draw.one_of(&[100, 100, 500, 2_000]));
-        if !draw.one_in(3) {
-            history.set("janus.log.scrub.interval.ms", draw.between(1_000, 3_000));
+        history.set("log.cleaner.backoff.ms", rng.between(100, 600));
+        history.set("log.retention.check.interval.ms", rng.between(500, 2_000));
+        history.set("log.segment.delete.delay.ms", *rng.one_of(&[0, 500, 60_000]));
+        history.set("replica.high.watermark.checkpoint.interval.ms", rng.between(200, 2_000));
+        history.set("janus.log.rest.ms", rng.between(300, 3_000));
+        history.set("janus.unclean.recovery.timeout.ms", *rng.one_of(&[100, 100, 500, 2_000]));
+        if !rng.one_in(3) {
+            history.set("janus.log.scrub.interval.ms", rng.between(1_000, 3_000));
             history.set("janus.log.scrub.max.bytes.per.second", 1 << 30);
         }
-        if draw.one_in(2) {
+        if rng.one_in(2) {
             history.set("janus.log.tail.cache.bytes", 0);
         }
-        if draw.one_in(4) {
-            history.set("replica.fetch.max.bytes", draw.between(300, 3_000));
+        if rng.one_in(4) {
+            history.set("replica.fetch.max.bytes", rng.between(300, 3_000));
         }
-        if self.family == Some(Family::Healing) {
+        if self.family == Some(FaultFamily::Healing) {
             history.set("janus.healing.enable", true);
-            history.set("janus.healing.delay.ms", draw.between(200, 3_000));
-            history.set("janus.healing.throttled.rate", *draw.one_of(&[20_000, 1_000_000]));
+            history.set("janus.healing.delay.ms", rng.between(200, 3_000));
+            history.set("janus.healing.throttled.rate", *rng.one_of(&[20_000, 1_000_000]));
         }
     }
 
     /// Adds a topic, and returns its partitions.
     fn add_topic(&mut self, name: &str) -> Vec<Partition> {
-        let factor = *self.draw.one_of(self.focus.replication_factors);
+        let factor = *self.rng.one_of(self.focus.replication_factors);
         let replicas = self.some_brokers(factor);
-        let draw = &mut *self.draw;
-        let is_unclean = self.family == Some(Family::Unclean);
-        let min_isr = if is_unclean { 1 } else { *draw.one_of(&[1, 2, 2, 2, 2, replicas.len()]) };
+        let rng = &mut *self.rng;
+        let is_unclean = self.family == Some(FaultFamily::Unclean);
+        let min_isr = if is_unclean { 1 } else { *rng.one_of(&[1, 2, 2, 2, 2, replicas.len()]) };
         let mut settings = vec![
             setting("min.insync.replicas", min_isr),
-            setting("internal.segment.bytes", draw.between(600, 3_000)),
+            setting("internal.segment.bytes", rng.between(600, 3_000)),
         ];
-        if self.focus.compacted.unwrap_or_else(|| draw.one_in(2)) {
+        if self.focus.compacted.unwrap_or_else(|| rng.one_in(2)) {
             settings.push(setting("cleanup.policy", "compact"));
-            settings.push(setting("min.cleanable.dirty.ratio", *draw.one_of(&[0.01, 0.01, 0.3])));
-            settings.push(setting("delete.retention.ms", draw.below(400)));
-        } else if draw.one_in(5) {
-            settings.push(setting("retention.bytes", draw.between(2, 10) * 1_000));
+            settings.push(setting("min.cleanable.dirty.ratio", *rng.one_of(&[0.01, 0.01, 0.3])));
+            settings.push(setting("delete.retention.ms", rng.below(400)));
+        } else if rng.one_in(5) {
+            settings.push(setting("retention.bytes", rng.between(2, 10) * 1_000));
         }
-        if draw.one_in(if is_unclean { 2 } else { 8 }) {
+        if rng.one_in(if is_unclean { 2 } else { 8 }) {
             settings.push(setting("unclean.leader.election.enable", true));
         }
-        let partitions = if draw.one_in(3) { 2 } else { 1 };
+        let partitions = if rng.one_in(3) { 2 } else { 1 };
         self.history.topics.push(Topic { name: name.into(), partitions, replicas, settings });
         (0..partitions).map(|index| Partition { topic: name.into(), index }).collect()
     }
@@ -233,21 +255,22 @@ impl Generator<'_> {
     fn add_stream_topic(&mut self, name: &str) {
         for to in self.add_topic(name) {
             let is_compacted = self.history.topic(name).and_then(|it| it.setting("cleanup.policy"));
-            let keys = is_compacted.map_or(0, |_| *self.draw.one_of(&[3, 10, 30, 1_000]));
-            let pipelines = self.family == Some(Family::Pipeline) || self.draw.one_in(3);
-            let in_flight = if keys == 0 && pipelines { self.draw.between(2, 5) } else { 1 };
-            let pause_ms = *self.draw.one_of(&[20, 50, 100]);
-            let stream = Stream { to: to.clone(), keys, pause_ms, in_flight: in_flight as u32 };
-            let producer = *self.draw.one_of(&[Producer::Idempotent, Producer::Once]);
+            let keys = is_compacted.map_or(0, |_| *self.rng.one_of(&[3, 10, 30, 1_000]));
+            let pipelines = self.family == Some(FaultFamily::Pipeline) || self.rng.one_in(3);
+            let in_flight = if keys == 0 && pipelines { self.rng.between(2, 5) } else { 1 };
+            let pause_ms = *self.rng.one_of(&[20, 50, 100]);
+            let stream =
+                ContinuousProducer { to: to.clone(), keys, pause_ms, in_flight: in_flight as u32 };
+            let producer = *self.rng.one_of(&[ProducerKind::Idempotent, ProducerKind::Once]);
             add_client(&mut self.history, producer, vec![once(Operation::Stream(stream))]);
-            if self.draw.one_in(3) {
+            if self.rng.one_in(3) {
                 let from = to.clone();
                 let read = self
-                    .draw
+                    .rng
                     .one_of(&[Operation::Reread { from }, Operation::End { of: to }])
                     .clone();
-                let steps = vec![step(read, 10, self.draw.between(200, 1_000))];
-                add_client(&mut self.history, Producer::Once, steps);
+                let steps = vec![step(read, 10, self.rng.between(200, 1_000))];
+                add_client(&mut self.history, ProducerKind::Once, steps);
             }
         }
     }
@@ -255,41 +278,41 @@ impl Generator<'_> {
     fn add_transactions(&mut self) {
         let producer = TransactionalProducer {
             id: "p".into(),
-            version: self.draw.between(1, 2) as i16,
+            version: self.rng.between(1, 2) as i16,
             to: self.add_topic("x"),
-            count: self.draw.between(15, 40) as u32,
+            count: self.rng.between(15, 40) as u32,
             hold_ms: 200,
-            timeout_ms: self.draw.between(1_000, 4_000),
+            timeout_ms: self.rng.between(1_000, 4_000),
             input: None,
-            abandons: self.draw.one_in(4),
+            abandons: self.rng.one_in(4),
         };
         add_client(
             &mut self.history,
-            Producer::Idempotent,
+            ProducerKind::Idempotent,
             vec![once(Operation::Transact(producer))],
         );
     }
 
     /// Adds a client that moves replicas, deletes records or requests elections.
     fn add_administrator(&mut self, rounds: u64) {
-        let kinds = self.draw.some_of(&[0, 1, 1, 2, 3, 4, 4, 4], 2);
+        let kinds = self.rng.some_of(&[0, 1, 1, 2, 3, 4, 4, 4], 2);
         let mut steps = Vec::new();
         let mut at_ms = 0;
-        for _ in 0..self.draw.between(2, 6) {
-            at_ms += self.draw.below(rounds * 1_500);
-            let (of, on) = self.replica();
+        for _ in 0..self.rng.between(2, 6) {
+            at_ms += self.rng.below(rounds * 1_500);
+            let (of, on) = self.random_replica();
             let is_compacted =
                 self.history.topic(&of.topic).and_then(|it| it.setting("cleanup.policy"));
-            let operation = match *self.draw.one_of(&kinds) {
-                0 if self.family != Some(Family::Healing) => {
-                    let count = self.draw.between(1, 4) as usize;
+            let operation = match *self.rng.one_of(&kinds) {
+                0 if self.family != Some(FaultFamily::Healing) => {
+                    let count = self.rng.between(1, 4) as usize;
                     Operation::Move { of, to: self.some_brokers(count) }
                 }
                 1 if self.history.two_directories => {
-                    Operation::Relocate { of, on, directory: self.draw.between(1, 2) as usize }
+                    Operation::Relocate { of, on, directory: self.rng.between(1, 2) as usize }
                 }
                 2 if is_compacted.is_none() => {
-                    Operation::Trim { of, keep: self.draw.below(30) as u32 }
+                    Operation::Trim { of, keep: self.rng.below(30) as u32 }
                 }
                 3 => Operation::ElectUnclean { of },
                 _ => continue,
@@ -297,140 +320,155 @@ impl Generator<'_> {
             steps.extend([wait(at_ms), once(operation)]);
         }
         if !steps.is_empty() {
-            add_client(&mut self.history, Producer::Once, steps);
+            add_client(&mut self.history, ProducerKind::Once, steps);
         }
     }
 
     /// Adds a round of faults that begin close together, once the cluster has recovered from the
     /// previous round.
-    fn add_round(&mut self, start_ms: u64, kinds: &[Kind], is_dense: bool) {
+    fn add_round(&mut self, start_ms: u64, kinds: &[StorageFaultKind], is_dense: bool) {
         if start_ms > 0 {
             add_fault(&mut self.history, start_ms, 0, FaultKind::Settle);
         }
-        if kinds.contains(&Kind::RestoredDisk) && (start_ms == 0 || self.draw.one_in(3)) {
-            let at_ms = start_ms + self.draw.between(200, WARM_UP_MS);
+        if kinds.contains(&StorageFaultKind::RestoredDisk) && (start_ms == 0 || self.rng.one_in(3))
+        {
+            let at_ms = start_ms + self.rng.between(200, WARM_UP_MS);
             add_fault(&mut self.history, at_ms, 0, FaultKind::Operator(OperatorFault::Backup));
         }
-        let window_ms = if is_dense { 400 } else { *self.draw.one_of(&[100, 1_000, 3_000]) };
-        for _ in 0..self.draw.between(1, 4) + u64::from(is_dense) {
-            let at_ms = start_ms + WARM_UP_MS + self.draw.below(window_ms);
-            let longest_ms = *self.draw.one_of(&[300, 1_500, 5_000]);
-            let (kind, lasts_ms) = (*self.draw.one_of(kinds), self.draw.between(50, longest_ms));
+        let window_ms = if is_dense { 400 } else { *self.rng.one_of(&[100, 1_000, 3_000]) };
+        for _ in 0..self.rng.between(1, 4) + u64::from(is_dense) {
+            let at_ms = start_ms + WARM_UP_MS + self.rng.below(window_ms);
+            let longest_ms = *self.rng.one_of(&[300, 1_500, 5_000]);
+            let (kind, lasts_ms) = (*self.rng.one_of(kinds), self.rng.between(50, longest_ms));
             self.add_faults(kind, at_ms, lasts_ms);
         }
     }
 
-    fn add_faults(&mut self, kind: Kind, mut at_ms: u64, mut lasts_ms: u64) {
-        let (of, replica) = self.replica();
+    fn add_faults(&mut self, kind: StorageFaultKind, mut at_ms: u64, mut lasts_ms: u64) {
+        let (of, replica) = self.random_replica();
         let on = Machine::Broker(replica as usize);
-        let (draw, history) = (&mut *self.draw, &mut self.history);
-        let number = if history.two_directories { draw.between(1, 2) as usize } else { 1 };
-        let controller = Machine::Controller(draw.between(1, 3) as usize);
+        let (rng, history) = (&mut *self.rng, &mut self.history);
+        let number = if history.two_directories { rng.between(1, 2) as usize } else { 1 };
+        let controller = Machine::Controller(rng.between(1, 3) as usize);
         let what = match kind {
-            Kind::Kill => FaultKind::Kill(on),
-            Kind::CrashLoop => {
-                for _ in 0..draw.between(1, 3) {
-                    let down_ms = draw.between(50, 400);
+            StorageFaultKind::Kill => FaultKind::Kill(on),
+            StorageFaultKind::CrashLoop => {
+                for _ in 0..rng.between(1, 3) {
+                    let down_ms = rng.between(50, 400);
                     add_fault(history, at_ms, down_ms, FaultKind::Kill(on));
-                    at_ms += down_ms + draw.between(20, 400);
+                    at_ms += down_ms + rng.between(20, 400);
                 }
                 FaultKind::Kill(on)
             }
-            Kind::Alternation | Kind::Stray => {
-                return self.add_alternation(of, replica, at_ms, lasts_ms, kind == Kind::Stray);
+            StorageFaultKind::Alternation | StorageFaultKind::Stray => {
+                return self.add_unclean_election(
+                    of,
+                    replica,
+                    at_ms,
+                    lasts_ms,
+                    kind == StorageFaultKind::Stray,
+                );
             }
-            Kind::Absence => {
-                lasts_ms += draw.between(3_000, 7_000);
-                draw.one_of(&[
+            StorageFaultKind::Absence => {
+                lasts_ms += rng.between(3_000, 7_000);
+                rng.one_of(&[
                     FaultKind::Kill,
                     FaultKind::Kill,
                     FaultKind::PowerCut,
                     FaultKind::Freeze,
                 ])(on)
             }
-            Kind::Terminate => FaultKind::Terminate(on),
-            Kind::PowerCut => FaultKind::PowerCut(on),
+            StorageFaultKind::Terminate => FaultKind::Terminate(on),
+            StorageFaultKind::PowerCut => FaultKind::PowerCut(on),
             // Cut the power within a few disk operations of a segment roll, before the rolled
             // segment is synced.
-            Kind::PowerCutDuring if self.family == Some(Family::Roll) => {
+            StorageFaultKind::PowerCutDuring if self.family == Some(FaultFamily::Roll) => {
                 FaultKind::PowerCutDuring {
-                    activity: Activity::Roll,
-                    changes: draw.below(4) as u32,
+                    activity: DiskActivity::Roll,
+                    changes: rng.below(4) as u32,
                     on,
                 }
             }
-            Kind::PowerCutDuring if self.family == Some(Family::CrashPoint) && draw.one_in(2) => {
+            StorageFaultKind::PowerCutDuring
+                if self.family == Some(FaultFamily::CrashPoint) && rng.one_in(2) =>
+            {
                 FaultKind::PowerCutDuring {
-                    activity: Activity::Compaction,
-                    changes: draw.below(40) as u32,
+                    activity: DiskActivity::Compaction,
+                    changes: rng.below(40) as u32,
                     on,
                 }
             }
-            Kind::PowerCutDuring => {
-                let (activity, changes_max) = *draw.one_of(&[
-                    (Activity::Roll, 10),
-                    (Activity::Roll, 10),
-                    (Activity::Compaction, 40),
-                    (Activity::Move, 80),
+            StorageFaultKind::PowerCutDuring => {
+                let (activity, changes_max) = *rng.one_of(&[
+                    (DiskActivity::Roll, 10),
+                    (DiskActivity::Roll, 10),
+                    (DiskActivity::Compaction, 40),
+                    (DiskActivity::Move, 80),
                 ]);
-                FaultKind::PowerCutDuring { activity, changes: draw.below(changes_max) as u32, on }
+                FaultKind::PowerCutDuring { activity, changes: rng.below(changes_max) as u32, on }
             }
-            Kind::Freeze => FaultKind::Freeze(on),
-            Kind::Network => {
-                let other = Machine::Broker(draw.between(1, 5) as usize);
-                let other = if other == on || draw.one_in(3) { controller } else { other };
+            StorageFaultKind::Freeze => FaultKind::Freeze(on),
+            StorageFaultKind::Network => {
+                let other = Machine::Broker(rng.between(1, 5) as usize);
+                let other = if other == on || rng.one_in(3) { controller } else { other };
                 let faults = [
                     FaultKind::Cut { from: on, to: other },
                     FaultKind::Cut { from: other, to: on },
-                    FaultKind::Losses { per_mille: draw.between(1, 50) },
-                    FaultKind::Delays { up_to_ms: draw.between(5, 100) },
+                    FaultKind::Losses { per_mille: rng.between(1, 50) },
+                    FaultKind::Delays { up_to_ms: rng.between(5, 100) },
                 ];
-                draw.one_of(&faults).clone()
+                rng.one_of(&faults).clone()
             }
-            Kind::Clock => {
-                FaultKind::Clock { of: on, ahead_ms: draw.below(600_000) as i64 - 300_000 }
+            StorageFaultKind::Clock => {
+                FaultKind::Clock { of: on, ahead_ms: rng.below(600_000) as i64 - 300_000 }
             }
-            Kind::Controller => {
+            StorageFaultKind::Controller => {
                 let faults = [FaultKind::Kill, FaultKind::PowerCut, FaultKind::Freeze];
-                draw.one_of(&faults)(controller)
+                rng.one_of(&faults)(controller)
             }
-            Kind::BadDisk => {
+            StorageFaultKind::BadDisk => {
                 let faults = [
                     FaultKind::BrokenDisk(on),
-                    FaultKind::FullDisk { of: on, room_bytes: draw.below(5_000) },
-                    FaultKind::SlowDisk { of: on, takes_ms: draw.between(1, 50) },
+                    FaultKind::FullDisk { of: on, room_bytes: rng.below(5_000) },
+                    FaultKind::SlowDisk { of: on, takes_ms: rng.between(1, 50) },
                     FaultKind::Unreadable { of, on },
                 ];
-                draw.one_of(&faults).clone()
+                rng.one_of(&faults).clone()
             }
-            Kind::Corrupt => {
+            StorageFaultKind::Corrupt => {
                 let replicas =
                     history.topic(&of.topic).map_or(Vec::new(), |it| it.replicas.clone());
-                for _ in 0..draw.below(6) {
-                    let on = Machine::Broker(*draw.one_of(&replicas) as usize);
+                for _ in 0..rng.below(6) {
+                    let on = Machine::Broker(*rng.one_of(&replicas) as usize);
                     add_fault(history, at_ms, 0, FaultKind::Corrupt { of: of.clone(), on });
                 }
                 lasts_ms = 0;
                 FaultKind::Corrupt { of, on }
             }
-            Kind::DiskSize => FaultKind::DiskSize { number, on, free_percent: draw.below(60) },
-            Kind::LostDirectory => {
-                lasts_ms += draw.below(5_000);
+            StorageFaultKind::DiskSize => {
+                FaultKind::DiskSize { number, on, free_percent: rng.below(60) }
+            }
+            StorageFaultKind::LostDirectory => {
+                lasts_ms += rng.below(5_000);
                 // Sometimes also limit the free space of the broker's other log directory, because
                 // real disks are often over half full.
-                if draw.one_in(2) {
-                    let free_percent = draw.between(5, 150);
+                if rng.one_in(2) {
+                    let free_percent = rng.between(5, 150);
                     let size = FaultKind::DiskSize { number: 3 - number, on, free_percent };
                     add_fault(history, at_ms, lasts_ms, size);
                 }
-                FaultKind::Operator(match draw.one_in(2) {
+                FaultKind::Operator(match rng.one_in(2) {
                     true => OperatorFault::MissingDirectory { number, on },
                     false => OperatorFault::FailedDirectory { number, on },
                 })
             }
-            Kind::LostDisk | Kind::RestoredDisk => {
-                let with = if kind == Kind::LostDisk { Contents::Empty } else { Contents::Backup };
-                FaultKind::Operator(OperatorFault::Replace { disks: Disks::Of(on), with })
+            StorageFaultKind::LostDisk | StorageFaultKind::RestoredDisk => {
+                let with = if kind == StorageFaultKind::LostDisk {
+                    DiskContents::Empty
+                } else {
+                    DiskContents::Backup
+                };
+                FaultKind::Operator(OperatorFault::Replace { disks: AffectedDisks::Of(on), with })
             }
         };
         add_fault(history, at_ms, lasts_ms, what);
@@ -438,7 +476,7 @@ impl Generator<'_> {
 
     /// Lets the replica on broker `survivor` fall behind, kills the other replicas' brokers, and
     /// requests an unclean election.
-    fn add_alternation(
+    fn add_unclean_election(
         &mut self,
         of: Partition,
         survivor: i32,
@@ -446,10 +484,10 @@ impl Generator<'_> {
         lasts_ms: u64,
         moves: bool,
     ) {
-        let Self { draw, history, .. } = self;
+        let Self { rng, history, .. } = self;
         let kill = |broker: i32| FaultKind::Kill(Machine::Broker(broker as usize));
         let replicas = history.topic(&of.topic).map_or(Vec::new(), |it| it.replicas_of(of.index));
-        let (behind_ms, down_ms) = (draw.between(100, 800), 1_000 + lasts_ms);
+        let (behind_ms, down_ms) = (rng.between(100, 800), 1_000 + lasts_ms);
         add_fault(history, at_ms, behind_ms, kill(survivor));
         let at_ms = at_ms + behind_ms - 10;
         for other in replicas.iter().filter(|it| **it != survivor) {
@@ -460,26 +498,26 @@ impl Generator<'_> {
         if moves {
             steps.extend([
                 once(Operation::Move { of: of.clone(), to: vec![survivor] }),
-                wait(at_ms + down_ms + draw.between(500, 3_000)),
+                wait(at_ms + down_ms + rng.between(500, 3_000)),
                 once(Operation::Move { of, to: replicas }),
             ]);
         }
-        add_client(history, Producer::Once, steps);
+        add_client(history, ProducerKind::Once, steps);
     }
 
     /// A random partition, and one of its initial replicas.
-    fn replica(&mut self) -> (Partition, i32) {
-        let is_victim = self.draw.one_in(3);
+    fn random_replica(&mut self) -> (Partition, i32) {
+        let is_victim = self.rng.one_in(3);
         let topics = &self.history.topics[..if is_victim { 1 } else { self.history.topics.len() }];
-        let topic = self.draw.one_of(topics);
-        let index = self.draw.below(topic.partitions as u64) as i32;
-        let broker = if is_victim { self.victim } else { *self.draw.one_of(&topic.replicas) };
+        let topic = self.rng.one_of(topics);
+        let index = self.rng.below(topic.partitions as u64) as i32;
+        let broker = if is_victim { self.victim } else { *self.rng.one_of(&topic.replicas) };
         (Partition { topic: topic.name.clone(), index }, broker)
     }
 
     /// At most `count` brokers, in random order.
     fn some_brokers(&mut self, count: usize) -> Vec<i32> {
         let all: Vec<i32> = (1..=self.history.brokers as i32).collect();
-        self.draw.some_of(&all, count)
+        self.rng.some_of(&all, count)
     }
 }

@@ -9,21 +9,21 @@
 use std::fmt::{self, Display, Formatter};
 use std::str::FromStr;
 
-use super::text::Words;
-use super::{Activity, FaultKind, Machine, Stream};
+use super::text::LineParser;
+use super::{ContinuousProducer, DiskActivity, FaultKind, Machine};
 
-impl Activity {
+impl DiskActivity {
     pub const NAMES: [(Self, &'static str); 3] =
         [(Self::Roll, "roll"), (Self::Compaction, "compaction"), (Self::Move, "move")];
 }
 
-impl Display for Activity {
+impl Display for DiskActivity {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.write_str(Self::NAMES[*self as usize].1)
     }
 }
 
-impl FromStr for Activity {
+impl FromStr for DiskActivity {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
@@ -31,31 +31,31 @@ impl FromStr for Activity {
     }
 }
 
-impl Display for Stream {
+impl Display for ContinuousProducer {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let Self { to, keys, pause_ms, in_flight } = self;
         write!(f, "stream {to} keys {keys} every {pause_ms} in-flight {in_flight}")
     }
 }
 
-impl Words<'_> {
-    pub(super) fn stream(&mut self) -> Result<Stream, String> {
-        Ok(Stream {
+impl LineParser<'_> {
+    pub(super) fn stream(&mut self) -> Result<ContinuousProducer, String> {
+        Ok(ContinuousProducer {
             to: self.read()?,
-            keys: self.after("keys")?,
-            pause_ms: self.after("every")?,
-            in_flight: self.after("in-flight")?,
+            keys: self.read_after_keyword("keys")?,
+            pause_ms: self.read_after_keyword("every")?,
+            in_flight: self.read_after_keyword("in-flight")?,
         })
     }
 
     pub(super) fn power_cut_during(&mut self) -> Result<FaultKind, String> {
-        let (activity, changes) = (self.read()?, self.after("after")?);
-        Ok(FaultKind::PowerCutDuring { activity, changes, on: self.after("on")? })
+        let (activity, changes) = (self.read()?, self.read_after_keyword("after")?);
+        Ok(FaultKind::PowerCutDuring { activity, changes, on: self.read_after_keyword("on")? })
     }
 
     /// Parses `N on broker-N`: a log directory number and its broker.
     pub(super) fn directory(&mut self) -> Result<(usize, Machine), String> {
-        match (self.read()?, self.after("on")?) {
+        match (self.read()?, self.read_after_keyword("on")?) {
             (number @ 1..=2, on @ Machine::Broker(_)) => Ok((number, on)),
             _ => Err("expected directory 1 or 2 on a broker".into()),
         }

@@ -1,9 +1,10 @@
 //! Generates mode switches, with concurrent metadata changes and server failures between any two
 //! steps.
 
-use super::generate::{Draw, setting};
+use super::generate::{ScenarioRng, setting};
 use super::{
-    Client, Fault, FaultKind, History, Kind, Machine, Operation, Partition, Producer, Step, Topic,
+    Client, Fault, FaultKind, History, Machine, MachineRole, Operation, Partition, ProducerKind,
+    Step, Topic,
 };
 
 const TOPIC: &str = "w";
@@ -13,23 +14,22 @@ const INTERVAL_MS: u64 = 3_000;
 const LASTS_MS: [u64; 2] = [60, 600];
 
 /// Adds one to three switches between ZooKeeper and raft mode to `history`.
-pub(super) fn add(draw: &mut Draw, history: &mut History) {
-    if draw.one_in(2) {
+pub(super) fn add_mode_switches(rng: &mut ScenarioRng, history: &mut History) {
+    if rng.one_in(2) {
         history.controllers = 3;
     }
-    let first_ms = draw.below(2_000);
+    let first_ms = rng.below(2_000);
     let begins_ms: Vec<u64> =
-        (0..draw.between(1, 3)).map(|number| first_ms + number * INTERVAL_MS).collect();
+        (0..rng.between(1, 3)).map(|number| first_ms + number * INTERVAL_MS).collect();
     let switches = begins_ms.iter().flat_map(|at_ms| [wait(*at_ms), step(Operation::Switch, 0)]);
-    history.clients.push(Client { producer: Producer::Once, steps: switches.collect() });
-    add_decisions(draw, history, &begins_ms);
+    history.clients.push(Client { producer: ProducerKind::Once, steps: switches.collect() });
+    add_topic_changes_during_switches(rng, history, &begins_ms);
     for begins_ms in begins_ms {
-        for _ in 0..draw.below(4) {
-            let soon_ms = *draw.one_of(&LASTS_MS);
-            let at_ms = begins_ms + draw.below(soon_ms);
-            let longest = *draw.one_of(&[100, 1_000, 4_000]);
-            let (lasts_ms, what) =
-                (draw.between(20, longest), fault_kind(draw, history.controllers));
+        for _ in 0..rng.below(4) {
+            let soon_ms = *rng.one_of(&LASTS_MS);
+            let at_ms = begins_ms + rng.below(soon_ms);
+            let longest = *rng.one_of(&[100, 1_000, 4_000]);
+            let (lasts_ms, what) = (rng.between(20, longest), fault_kind(rng, history.controllers));
             history.faults.push(Fault { at_ms, lasts_ms, what });
         }
     }
@@ -37,7 +37,11 @@ pub(super) fn add(draw: &mut Draw, history: &mut History) {
 
 /// Adds a client that alters a topic during each mode switch. The last commits to the old metadata
 /// store are the ones that the new store could miss.
-fn add_decisions(draw: &mut Draw, history: &mut History, begins_ms: &[u64]) {
+fn add_topic_changes_during_switches(
+    rng: &mut ScenarioRng,
+    history: &mut History,
+    begins_ms: &[u64],
+) {
     let (topic, replicas) = (TOPIC.to_owned(), (1..=history.brokers.min(3) as i32).collect());
     let new = Topic { name: topic.clone(), partitions: 1, replicas, settings: Vec::new() };
     history.topics.push(new);
@@ -46,13 +50,13 @@ fn add_decisions(draw: &mut Draw, history: &mut History, begins_ms: &[u64]) {
         steps.push(wait(*begins_ms));
         let to = Partition { topic: topic.clone(), index: 0 };
         steps.push(step(Operation::Produce { to, records: 1, bytes: 100, key: None }, 0));
-        let pause_ms = draw.below(50);
-        for change in 0..draw.between(5, 20) {
+        let pause_ms = rng.below(50);
+        for change in 0..rng.between(5, 20) {
             let setting = setting("max.message.bytes", 1_000_000 + 100 * number + change);
             steps.push(step(Operation::Alter { topic: topic.clone(), setting }, pause_ms));
         }
     }
-    history.clients.push(Client { producer: Producer::Idempotent, steps });
+    history.clients.push(Client { producer: ProducerKind::Idempotent, steps });
 }
 
 fn wait(until_ms: u64) -> Step {
@@ -64,23 +68,23 @@ fn step(operation: Operation, pause_ms: u64) -> Step {
 }
 
 /// Picks a random fault for a server that takes part in a mode switch, usually a controller.
-fn fault_kind(draw: &mut Draw, controllers: usize) -> FaultKind {
-    let controller = Machine::Controller(draw.between(1, controllers as u64) as usize);
-    let ensemble = Machine::Server(draw.between(1, 2) as usize);
-    let broker = Machine::Broker(draw.between(1, 3) as usize);
-    let at = *draw.one_of(&[controller, controller, controller, ensemble, broker]);
-    match draw.below(6) {
+fn fault_kind(rng: &mut ScenarioRng, controllers: usize) -> FaultKind {
+    let controller = Machine::Controller(rng.between(1, controllers as u64) as usize);
+    let ensemble = Machine::Server(rng.between(1, 2) as usize);
+    let broker = Machine::Broker(rng.between(1, 3) as usize);
+    let at = *rng.one_of(&[controller, controller, controller, ensemble, broker]);
+    match rng.below(6) {
         0 => FaultKind::Kill(at),
         1 => FaultKind::PowerCut(at),
         2 => FaultKind::Terminate(at),
         3 => FaultKind::Freeze(at),
         4 => FaultKind::Isolate {
             of: controller,
-            from: *draw.one_of(&[Kind::Brokers, Kind::Controllers]),
+            from: *rng.one_of(&[MachineRole::Brokers, MachineRole::Controllers]),
         },
         _ => {
             let to = if at == controller { ensemble } else { controller };
-            match draw.one_in(2) {
+            match rng.one_in(2) {
                 true => FaultKind::Cut { from: at, to },
                 false => FaultKind::Cut { from: to, to: at },
             }

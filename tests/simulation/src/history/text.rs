@@ -16,8 +16,8 @@ use std::fmt::{self, Display, Formatter};
 use std::str::{FromStr, SplitWhitespace};
 
 use super::{
-    Client, Contents, Disks, Expectation, Fault, FaultKind, History, Kind, Machine, Operation,
-    OperatorFault, Partition, Producer, Setting, Step, Topic,
+    AffectedDisks, Client, DiskContents, Expectation, Fault, FaultKind, History, Machine,
+    MachineRole, Operation, OperatorFault, Partition, ProducerKind, Setting, Step, Topic,
 };
 
 const DEFAULT_BROKERS: usize = 3;
@@ -50,9 +50,9 @@ impl Display for History {
         }
         for client in &self.clients {
             let producer = match client.producer {
-                Producer::Idempotent => "idempotent",
-                Producer::Once => "once",
-                Producer::Hasty => "hasty",
+                ProducerKind::Idempotent => "idempotent",
+                ProducerKind::Once => "once",
+                ProducerKind::Hasty => "hasty",
             };
             writeln!(f, "client {producer}")?;
             client.steps.iter().try_for_each(|step| writeln!(f, "  {step}"))?;
@@ -187,7 +187,7 @@ impl Display for OperatorFault {
     }
 }
 
-impl Display for Disks {
+impl Display for AffectedDisks {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::Store => f.write_str("store"),
@@ -198,7 +198,7 @@ impl Display for Disks {
     }
 }
 
-impl Display for Contents {
+impl Display for DiskContents {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::Empty => f.write_str("empty"),
@@ -219,7 +219,7 @@ impl Display for Machine {
     }
 }
 
-impl Display for Kind {
+impl Display for MachineRole {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Brokers => "brokers",
@@ -245,7 +245,7 @@ pub fn parse(text: &str) -> Result<History, String> {
 }
 
 fn read_line(history: &mut History, line: &str) -> Result<(), String> {
-    let mut words = Words(line.split_whitespace());
+    let mut words = LineParser(line.split_whitespace());
     let Some(first) = words.0.next() else { return Ok(()) };
     match first {
         "fails" | "detects" | "reaches" => {
@@ -260,7 +260,7 @@ fn read_line(history: &mut History, line: &str) -> Result<(), String> {
         "set" => history.settings.push(words.setting()?),
         "topic" => {
             let name = words.read()?;
-            let partitions = words.after("partitions")?;
+            let partitions = words.read_after_keyword("partitions")?;
             words.expect("replicas")?;
             let replicas = words.list()?;
             let mut settings = Vec::new();
@@ -271,15 +271,16 @@ fn read_line(history: &mut History, line: &str) -> Result<(), String> {
         }
         "client" => {
             let producer = match words.word()? {
-                "idempotent" => Producer::Idempotent,
-                "once" => Producer::Once,
-                "hasty" => Producer::Hasty,
+                "idempotent" => ProducerKind::Idempotent,
+                "once" => ProducerKind::Once,
+                "hasty" => ProducerKind::Hasty,
                 other => return Err(format!("unknown producer type {other}")),
             };
             history.clients.push(Client { producer, steps: Vec::new() });
         }
         "fault" => {
-            let (at_ms, lasts_ms) = (words.after("at")?, words.after("lasts")?);
+            let (at_ms, lasts_ms) =
+                (words.read_after_keyword("at")?, words.read_after_keyword("lasts")?);
             history.faults.push(Fault { at_ms, lasts_ms, what: words.fault_kind()? });
         }
         name => {
@@ -295,9 +296,9 @@ fn read_line(history: &mut History, line: &str) -> Result<(), String> {
 }
 
 /// The words of a line that are not parsed yet.
-pub(super) struct Words<'a>(SplitWhitespace<'a>);
+pub(super) struct LineParser<'a>(SplitWhitespace<'a>);
 
-impl<'a> Words<'a> {
+impl<'a> LineParser<'a> {
     fn word(&mut self) -> Result<&'a str, String> {
         self.0.next().ok_or_else(|| "missing argument".to_owned())
     }
@@ -319,7 +320,7 @@ impl<'a> Words<'a> {
         }
     }
 
-    pub(super) fn after<T: FromStr>(&mut self, name: &str) -> Result<T, String> {
+    pub(super) fn read_after_keyword<T: FromStr>(&mut self, name: &str) -> Result<T, String> {
         self.expect(name)?;
         self.read()
     }
@@ -347,33 +348,40 @@ impl<'a> Words<'a> {
         Ok(match name {
             "produce" => Operation::Produce {
                 to: self.read()?,
-                records: self.after("records")?,
-                bytes: self.after("bytes")?,
+                records: self.read_after_keyword("records")?,
+                bytes: self.read_after_keyword("bytes")?,
                 key: if self.skip("key") { Some(self.read()?) } else { None },
             },
-            "erase" => Operation::Erase { to: self.read()?, key: self.after("key")? },
+            "erase" => Operation::Erase { to: self.read()?, key: self.read_after_keyword("key")? },
             "read" => Operation::Read { from: self.read()? },
             "reread" => Operation::Reread { from: self.read()? },
             "end" => Operation::End { of: self.read()? },
-            "commit" => Operation::Commit { of: self.read()?, group: self.after("group")? },
-            "committed" => Operation::Committed { of: self.read()?, group: self.after("group")? },
-            "join" => Operation::Join { group: self.read()?, stay_ms: self.after("stay")? },
+            "commit" => {
+                Operation::Commit { of: self.read()?, group: self.read_after_keyword("group")? }
+            }
+            "committed" => {
+                Operation::Committed { of: self.read()?, group: self.read_after_keyword("group")? }
+            }
+            "join" => {
+                Operation::Join { group: self.read()?, stay_ms: self.read_after_keyword("stay")? }
+            }
             "transact" => Operation::Transact(self.transactional_producer()?),
             "poll" => Operation::Poll(self.consumer()?),
             "subscribe" => Operation::Subscribe(self.member()?),
             "stream" => Operation::Stream(self.stream()?),
             "relocate" => Operation::Relocate {
                 of: self.read()?,
-                on: self.after("on")?,
-                directory: self.after("to")?,
+                on: self.read_after_keyword("on")?,
+                directory: self.read_after_keyword("to")?,
             },
             "elect-unclean" => Operation::ElectUnclean { of: self.read()? },
-            "add-partitions" => {
-                Operation::AddPartitions { topic: self.read()?, count: self.after("to")? }
-            }
+            "add-partitions" => Operation::AddPartitions {
+                topic: self.read()?,
+                count: self.read_after_keyword("to")?,
+            },
             "create" => Operation::Create { topic: self.read()? },
             "delete" => Operation::Delete { topic: self.read()? },
-            "trim" => Operation::Trim { of: self.read()?, keep: self.after("keep")? },
+            "trim" => Operation::Trim { of: self.read()?, keep: self.read_after_keyword("keep")? },
             "alter" => {
                 let topic = self.read()?;
                 self.expect("set")?;
@@ -389,7 +397,7 @@ impl<'a> Words<'a> {
             "plant" => Operation::Plant(clap::ValueEnum::from_str(self.word()?, false)?),
             "finalize" => Operation::Finalize,
             "switch" => Operation::Switch,
-            "wait" => Operation::Wait { until_ms: self.after("until")? },
+            "wait" => Operation::Wait { until_ms: self.read_after_keyword("until")? },
             other => return Err(format!("unknown operation {other}")),
         })
     }
@@ -400,27 +408,45 @@ impl<'a> Words<'a> {
             "terminate" => FaultKind::Terminate(self.read()?),
             "power-cut" => FaultKind::PowerCut(self.read()?),
             "power-cut-during" => self.power_cut_during()?,
-            "corrupt" => FaultKind::Corrupt { of: self.read()?, on: self.after("on")? },
+            "corrupt" => {
+                FaultKind::Corrupt { of: self.read()?, on: self.read_after_keyword("on")? }
+            }
             "disk-size" => {
                 let (number, on) = self.directory()?;
-                FaultKind::DiskSize { number, on, free_percent: self.after("free-percent")? }
+                FaultKind::DiskSize {
+                    number,
+                    on,
+                    free_percent: self.read_after_keyword("free-percent")?,
+                }
             }
             "settle" => FaultKind::Settle,
             "freeze" => FaultKind::Freeze(self.read()?),
-            "cut" => FaultKind::Cut { from: self.read()?, to: self.after("to")? },
-            "isolate" => FaultKind::Isolate { of: self.read()?, from: self.after("from")? },
+            "cut" => FaultKind::Cut { from: self.read()?, to: self.read_after_keyword("to")? },
+            "isolate" => {
+                FaultKind::Isolate { of: self.read()?, from: self.read_after_keyword("from")? }
+            }
             "losses" => FaultKind::Losses { per_mille: self.read()? },
             "delays" => FaultKind::Delays { up_to_ms: self.read()? },
             "delay-connections" => FaultKind::DelayConnections(self.delayed_connections()?),
-            "clock" => FaultKind::Clock { of: self.read()?, ahead_ms: self.after("ahead")? },
-            "full-disk" => {
-                FaultKind::FullDisk { of: self.read()?, room_bytes: self.after("room")? }
+            "clock" => {
+                FaultKind::Clock { of: self.read()?, ahead_ms: self.read_after_keyword("ahead")? }
             }
+            "full-disk" => FaultKind::FullDisk {
+                of: self.read()?,
+                room_bytes: self.read_after_keyword("room")?,
+            },
             "broken-disk" => FaultKind::BrokenDisk(self.read()?),
-            "slow-disk" => FaultKind::SlowDisk { of: self.read()?, takes_ms: self.after("takes")? },
-            "unreadable" => FaultKind::Unreadable { of: self.read()?, on: self.after("on")? },
-            "damage" => FaultKind::Damage { of: self.read()?, on: self.after("on")? },
-            "swap-addresses" => FaultKind::SwapAddresses(self.read()?, self.after("and")?),
+            "slow-disk" => FaultKind::SlowDisk {
+                of: self.read()?,
+                takes_ms: self.read_after_keyword("takes")?,
+            },
+            "unreadable" => {
+                FaultKind::Unreadable { of: self.read()?, on: self.read_after_keyword("on")? }
+            }
+            "damage" => FaultKind::Damage { of: self.read()?, on: self.read_after_keyword("on")? },
+            "swap-addresses" => {
+                FaultKind::SwapAddresses(self.read()?, self.read_after_keyword("and")?)
+            }
             "upgrade" => FaultKind::Upgrade(self.read()?),
             "downgrade" => FaultKind::Downgrade(self.read()?),
             other => FaultKind::Operator(self.operator_fault(other)?),
@@ -430,10 +456,14 @@ impl<'a> Words<'a> {
     fn operator_fault(&mut self, name: &str) -> Result<OperatorFault, String> {
         Ok(match name {
             "backup" => OperatorFault::Backup,
-            "replace" => OperatorFault::Replace { disks: self.read()?, with: self.after("with")? },
-            "exchange" => {
-                OperatorFault::Exchange { disks: self.read()?, with: self.after("with")? }
-            }
+            "replace" => OperatorFault::Replace {
+                disks: self.read()?,
+                with: self.read_after_keyword("with")?,
+            },
+            "exchange" => OperatorFault::Exchange {
+                disks: self.read()?,
+                with: self.read_after_keyword("with")?,
+            },
             "wrong-chroot" => OperatorFault::WrongChroot,
             "corrupt-log" => match self.read()? {
                 place @ Machine::Controller(_) => OperatorFault::CorruptLog(place),
@@ -481,7 +511,7 @@ impl FromStr for Machine {
     }
 }
 
-impl FromStr for Disks {
+impl FromStr for AffectedDisks {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
@@ -495,7 +525,7 @@ impl FromStr for Disks {
     }
 }
 
-impl FromStr for Contents {
+impl FromStr for DiskContents {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
@@ -508,7 +538,7 @@ impl FromStr for Contents {
     }
 }
 
-impl FromStr for Kind {
+impl FromStr for MachineRole {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
@@ -526,7 +556,7 @@ mod tests {
     use super::parse;
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn a_scenario_round_trips_through_text() {
         for seed in 0..500 {
             let history = generate(seed, None);
             let text = history.to_string();

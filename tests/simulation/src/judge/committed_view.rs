@@ -11,14 +11,14 @@ use records::{BatchHeader, ControlRecord, Record, RecordIter, batches};
 
 use super::abort_index::stale_abort_entry;
 use super::transactions::Read;
-use super::{Evidence, is_ordered, now};
+use super::{CheckerEvidence, is_ordered, now};
 use crate::client::{BATCH_BYTES_MAX, decode};
 use crate::cluster::{Cluster, id_of};
 use crate::history::{History, Partition};
 use crate::kernel::{MILLISECOND, WALL_AT_START};
 
 #[derive(Default)]
-struct View {
+struct ReadCommittedView {
     offsets: Range<i64>,
     /// Maps the offset of each non-transactional or committed record to the record's unique number.
     visible: BTreeMap<i64, u64>,
@@ -31,7 +31,11 @@ struct View {
 
 /// Reads each replica's files as a `read_committed` consumer would, and adds the result to the
 /// reads that the checker verifies. Also checks the last stable offsets that fetches have reported.
-pub(super) fn add_replica_views(history: &History, cluster: &Cluster, evidence: &mut Evidence) {
+pub(super) fn add_replica_views(
+    history: &History,
+    cluster: &Cluster,
+    evidence: &mut CheckerEvidence,
+) {
     let image = cluster.metadata.image();
     for log in evidence.transactions.logs() {
         let Some(state) = image.topic_names.get(&log.0).and_then(|it| image.partition(it, log.1))
@@ -40,43 +44,48 @@ pub(super) fn add_replica_views(history: &History, cluster: &Cluster, evidence: 
         };
         let partition = Partition { topic: state.id.topic.to_string(), index: log.1 };
         for node in cluster.layout.broker_nodes().filter(|it| state.isr.contains(&id_of(*it))) {
-            let (broker, directory) = (id_of(node), cluster.replica(node, &partition));
+            let (broker, directory) = (id_of(node), cluster.replica_directory(node, &partition));
             let Some(stored) = read_log(&directory) else { continue };
             if let Some(offset) = stale_abort_entry(&directory, &stored) {
                 let what = format!(
                     "broker {broker} has an index entry without an abort marker at offset {offset} of {partition}"
                 );
-                evidence.object("abort_index", "transaction", what);
+                evidence.report_violation("abort_index", "transaction", what);
             }
             if let Some(offset) = stored
-                .fenced_batch(history.has_expirations())
+                .find_stale_epoch_batch(history.has_expirations())
                 .filter(|_| !evidence.transactions.state_lost)
             {
                 let what = format!(
                     "broker {broker} has a batch with a fenced epoch at offset {offset} of {partition}"
                 );
-                evidence.object("fenced_batch", "transaction", what);
+                evidence.report_violation("fenced_batch", "transaction", what);
             }
-            let Some(view) = View::of(stored) else { continue };
+            let Some(view) = ReadCommittedView::of(stored) else { continue };
             let reads = evidence.transactions.reads.iter().filter(|it| it.log == log);
             let log_start = reads.clone().map(|it| it.log_start).fold(view.offsets.start, i64::max);
             if let Some(what) =
                 reads.into_iter().find_map(|it| view.check_stable_offset(it, cluster))
             {
-                evidence.object("unstable", "transaction", format!("{partition}: {what}"));
+                evidence.report_violation(
+                    "unstable",
+                    "transaction",
+                    format!("{partition}: {what}"),
+                );
             }
             if let Some((offset, _)) =
                 view.open.values().find_map(|it| it.range(log_start..).next())
             {
                 let what =
                     format!("broker {broker} has no marker for offset {offset} of {partition}");
-                evidence.object("hanging", "transaction", what);
+                evidence.report_violation("hanging", "transaction", what);
             }
-            if let Some(number) = evidence.transactions.resurrected(log, &view.visible) {
+            if let Some(number) = evidence.transactions.find_resurrected_record(log, &view.visible)
+            {
                 let what = format!(
                     "broker {broker} has record {number} of {partition} as the value of a deleted key"
                 );
-                evidence.object("compaction", "transaction", what);
+                evidence.report_violation("compaction", "transaction", what);
             }
             let (mut visible, end) = (view.visible, view.offsets.end.max(log_start));
             let (records, offsets, unstable) =
@@ -103,7 +112,7 @@ impl StoredLog {
     /// Finds the offset of a record or marker that should have been fenced for its stale producer
     /// or coordinator epoch. With `producers_expire`, stale markers are allowed, because the broker
     /// may have forgotten the newer epoch.
-    fn fenced_batch(&self, producers_expire: bool) -> Option<i64> {
+    fn find_stale_epoch_batch(&self, producers_expire: bool) -> Option<i64> {
         let mut epochs = BTreeMap::new();
         let mut transactional = self.records.iter().filter(|(header, _)| header.is_transactional());
         let fenced = transactional.find(|(header, record)| {
@@ -151,12 +160,16 @@ pub(super) fn read_log(directory: &Path) -> Option<StoredLog> {
     Some(log)
 }
 
-impl View {
+impl ReadCommittedView {
     fn of(StoredLog { offsets, records }: StoredLog) -> Option<Self> {
         let mut view = Self { offsets, ..Self::default() };
         for (header, record) in records {
             if header.is_control() {
-                view.complete(&header, record.offset, ControlRecord::parse(&record).ok()?);
+                view.complete_transaction(
+                    &header,
+                    record.offset,
+                    ControlRecord::parse(&record).ok()?,
+                );
                 continue;
             }
             let records = match header.is_transactional() {
@@ -168,7 +181,7 @@ impl View {
         Some(view)
     }
 
-    fn complete(&mut self, header: &BatchHeader, offset: i64, marker: ControlRecord) {
+    fn complete_transaction(&mut self, header: &BatchHeader, offset: i64, marker: ControlRecord) {
         let records = self.open.remove(&header.producer_id).unwrap_or_default();
         self.completed
             .extend(records.keys().next().map(|first| (*first..offset, header.max_timestamp)));

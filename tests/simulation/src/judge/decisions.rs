@@ -10,7 +10,7 @@ use kafka::Data;
 use kafka::messages::TransactionLogValue;
 use records::{BatchHeader, ControlRecord, Record};
 
-use super::Evidence;
+use super::CheckerEvidence;
 use super::committed_view::read_log;
 use crate::cluster::Cluster;
 use crate::history::{History, Partition};
@@ -18,7 +18,11 @@ use crate::history::{History, Partition};
 const PREPARE_COMMIT: i8 = 2;
 const PREPARE_ABORT: i8 = 3;
 
-pub(super) fn check_decisions(history: &History, cluster: &Cluster, evidence: &mut Evidence) {
+pub(super) fn check_markers_have_prepare_records(
+    history: &History,
+    cluster: &Cluster,
+    evidence: &mut CheckerEvidence,
+) {
     let is_compacted = history.settings.iter().any(|it| it.key == "log.roll.ms");
     if is_compacted || evidence.transactions.state_lost || evidence.transactions.all.is_empty() {
         return;
@@ -58,7 +62,7 @@ pub(super) fn check_decisions(history: &History, cluster: &Cluster, evidence: &m
                     "topic {} has a marker of producer {} with epoch {} from coordinator epoch {epoch}, whose Prepare record is lost",
                     topic.name, header.producer_id, header.producer_epoch
                 );
-                evidence.object("undecided", "transaction", what);
+                evidence.report_violation("undecided", "transaction", what);
             }
         }
     }
@@ -69,7 +73,7 @@ fn records_of(cluster: &Cluster, topic: &str) -> Vec<(BatchHeader, Record)> {
     let image = cluster.metadata.image();
     let logs = image.partitions.values().filter(|it| &*it.id.topic == topic).filter_map(|it| {
         let partition = Partition { topic: topic.to_owned(), index: it.id.partition };
-        read_log(&cluster.replica(it.leader? as usize - 1, &partition))
+        read_log(&cluster.replica_directory(it.leader? as usize - 1, &partition))
     });
     logs.flat_map(|log| log.records).collect()
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use config::directory::format_uuid;
 use metadata::{ClusterImage, ReplicaState};
 
-use super::{Evidence, files_in, now};
+use super::{CheckerEvidence, files_in, now};
 use crate::cluster::{Cluster, id_of};
 use crate::history::{History, Operation};
 use crate::kernel::{NodeId, SECOND, Time};
@@ -24,7 +24,7 @@ pub fn check_directories(
     history: &History,
     cluster: &Cluster,
     last_fault: Time,
-    evidence: &mut Evidence,
+    evidence: &mut CheckerEvidence,
 ) {
     // Skip scenarios without overlapping faults or a second log directory. Also skip older feature
     // levels, at which the controller does not track offline replicas.
@@ -38,13 +38,15 @@ pub fn check_directories(
         for (one, other) in [(&directories[0], &directories[1]), (&directories[1], &directories[0])]
         {
             let problem = match cluster.missing_directory.as_ref() == Some(other) {
-                true => offline_leader(&image, broker, one, other)
-                    .or_else(|| copy_on_full_disk(&image, broker, one, last_fault)),
+                true => find_leader_in_missing_dir(&image, broker, one, other)
+                    .or_else(|| find_incomplete_copy_on_full_disk(&image, broker, one, last_fault)),
                 false if has_moves || cluster.missing_directory.as_ref() == Some(one) => None,
-                false => read_only_beside_full_disk(&image, node, one, other, last_fault),
+                false => {
+                    find_unserved_replica_on_healthy_disk(&image, node, one, other, last_fault)
+                }
             };
             if let Some(what) = problem {
-                evidence.object("directory", "", what);
+                evidence.report_violation("directory", "", what);
             }
         }
     }
@@ -52,7 +54,7 @@ pub fn check_directories(
 
 /// Returns an error message if `broker` leads a partition that is stored in the log directory
 /// `missing`, although it registered without that directory.
-fn offline_leader(
+fn find_leader_in_missing_dir(
     image: &ClusterImage,
     broker: i32,
     left: &Path,
@@ -69,13 +71,13 @@ fn offline_leader(
     Some(format!("broker {broker} leads {offline}, whose log is in a directory that it lacks"))
 }
 
-fn copy_on_full_disk(
+fn find_incomplete_copy_on_full_disk(
     image: &ClusterImage,
     broker: i32,
     left: &Path,
     last_fault: Time,
 ) -> Option<String> {
-    let full_since = kernel(|it| it.volume(left).full_since)??;
+    let full_since = kernel(|it| it.log_dir_faults(left).full_since)??;
     if now() < full_since.max(last_fault + RECONNECT_MAX / 2) + DROP_MAX {
         return None;
     }
@@ -88,18 +90,18 @@ fn copy_on_full_disk(
     Some(format!("broker {broker} keeps an incomplete copy of {copy} on a full disk"))
 }
 
-fn read_only_beside_full_disk(
+fn find_unserved_replica_on_healthy_disk(
     image: &ClusterImage,
     node: NodeId,
     healthy: &Path,
     full: &Path,
     last_fault: Time,
 ) -> Option<String> {
-    let full_since = kernel(|it| it.volume(full).full_since)??;
+    let full_since = kernel(|it| it.log_dir_faults(full).full_since)??;
     let broker = id_of(node);
 
     if now() < full_since.max(last_fault) + RECONNECT_MAX
-        || kernel(|it| it.volume(healthy).was_limited)?
+        || kernel(|it| it.log_dir_faults(healthy).was_limited)?
     {
         return None;
     }

@@ -8,11 +8,11 @@ use lab_history::{Action, Key, Operation, Outcome, Poll, Send};
 use metadata::Uuid;
 
 use super::Violation;
-use super::exposure::Exposure;
-use super::ownership::Ownership;
+use super::exposure::DurabilityExemptions;
+use super::ownership::PartitionOwnership;
 use super::transactions::Transactions;
 use super::users::AccessChange;
-use crate::coverage::Reached;
+use crate::coverage::RunCoverage;
 use crate::history::Partition;
 use crate::kernel::{SECOND, Time};
 use crate::system_calls::kernel;
@@ -32,13 +32,13 @@ pub fn now() -> Time {
 }
 
 #[derive(Default)]
-pub struct Evidence {
+pub struct CheckerEvidence {
     pub events: Vec<Event>,
     /// The first invariant violation of the run, if any.
     pub violation: Option<Violation>,
     /// The writes and reads of each partition. The key has the topic id, so that a recreated topic
     /// has separate entries.
-    pub logs: BTreeMap<(Uuid, i32), Log>,
+    pub logs: BTreeMap<(Uuid, i32), PartitionEvidence>,
     /// The start of the current fault-free period. `None` during a fault or a manual recovery.
     pub calm_since: Option<Time>,
     /// Topics whose deletion a client has requested.
@@ -71,16 +71,16 @@ pub struct Evidence {
     pub outdated_disk: bool,
     /// A log directory that is left out of its broker's `log.dirs`.
     pub missing_directory: Option<PathBuf>,
-    pub exposure: Exposure,
+    pub exposure: DurabilityExemptions,
     /// When the last fault ended.
     pub faults_ended: Option<Time>,
-    pub reached: Reached,
+    pub reached: RunCoverage,
     /// Every producer id that a broker has assigned.
     pub producer_ids: BTreeSet<i64>,
     pub transactions: Transactions,
     pub users: BTreeMap<String, AccessChange>,
     /// Which member owns which partitions, by group id.
-    pub groups: BTreeMap<String, Ownership>,
+    pub groups: BTreeMap<String, PartitionOwnership>,
     /// The topic id of each offset commit, once known. The index is the commit's serial number,
     /// which clients store in the offset's metadata string.
     commits: Vec<Option<Uuid>>,
@@ -100,7 +100,7 @@ pub struct Event {
 }
 
 /// What clients have written to and read from one partition.
-pub struct Log {
+pub struct PartitionEvidence {
     pub partition: Partition,
     pub history: lab_history::History,
     key: Key,
@@ -141,8 +141,8 @@ pub struct Record {
     pub tombstone: bool,
 }
 
-impl Evidence {
-    pub fn tell(&mut self, who: impl Into<String>, what: impl Into<String>) {
+impl CheckerEvidence {
+    pub fn log_event(&mut self, who: impl Into<String>, what: impl Into<String>) {
         let (who, what) = (who.into(), what.into());
         tracing::info!("{who}: {what}");
         let last = self.events.iter_mut().rev().find(|event| event.who == who);
@@ -153,9 +153,10 @@ impl Evidence {
     }
 
     /// Reports a violation. Only the first one counts.
-    pub fn object(&mut self, kind: &'static str, subject: impl ToString, what: String) {
-        if self.violation.is_none() && !self.exposure.excuses(kind, &subject.to_string()) {
-            self.tell("checker", what.clone());
+    pub fn report_violation(&mut self, kind: &'static str, subject: impl ToString, what: String) {
+        if self.violation.is_none() && !self.exposure.ignores_violation(kind, &subject.to_string())
+        {
+            self.log_event("checker", what.clone());
             self.violation = Some(Violation { kind, subject: subject.to_string(), what });
         }
     }
@@ -169,16 +170,16 @@ impl Evidence {
         self.calm_since.is_some_and(|calm| now() > calm.max(since) + WAIT_TIMEOUT + extra)
     }
 
-    pub fn next_number(&mut self) -> u64 {
+    pub fn next_record_number(&mut self) -> u64 {
         self.records += 1;
         self.records
     }
 
-    pub fn log(&mut self, topic: Uuid, partition: &Partition) -> &mut Log {
+    pub fn log(&mut self, topic: Uuid, partition: &Partition) -> &mut PartitionEvidence {
         self.logs.entry((topic, partition.index)).or_insert_with(|| {
             let mut history = lab_history::History::new();
-            let key = history.key(&partition.to_string());
-            Log {
+            let key = history.partition_key(&partition.to_string());
+            PartitionEvidence {
                 partition: partition.clone(),
                 history,
                 key,
@@ -200,7 +201,7 @@ impl Evidence {
 
     /// Records a produced batch. `first_offset` is its base offset, if an acks=all response had
     /// one.
-    pub fn sent(
+    pub fn record_produce(
         &mut self,
         client: u32,
         to: (Uuid, &Partition),
@@ -208,12 +209,13 @@ impl Evidence {
         outcome: Outcome,
         first_offset: Option<i64>,
     ) {
-        let is_exposed = self.exposure.is_exposed((to.0, to.1.index));
+        let is_exposed = self.exposure.is_exempt((to.0, to.1.index));
         let outcome = if is_exposed && outcome == Outcome::Ok { Outcome::Info } else { outcome };
         let first_offset = first_offset.filter(|_| !is_exposed);
         // Record an unacknowledged batch under a single-use client id, which exempts it from the
         // ordering check: it may arrive after the producer's next batch.
-        let process = if outcome == Outcome::Ok { client * 2 } else { self.stranger() };
+        let process =
+            if outcome == Outcome::Ok { client * 2 } else { self.next_synthetic_client_id() };
         let log = self.log(to.0, to.1);
         if first_offset.is_some() {
             log.last_written = now();
@@ -225,7 +227,7 @@ impl Evidence {
             log.sent.push(record.number);
             if let Some(offset) = offset {
                 log.acknowledged.insert(offset, record.number);
-                log.saw(offset, record);
+                log.record_committed(offset, record);
             } else if record.tombstone {
                 log.perhaps_erased.extend(record.key);
             }
@@ -233,19 +235,19 @@ impl Evidence {
     }
 
     /// Records a fetch result. `jumped` means that the client reset its position before the fetch.
-    pub fn read(
+    pub fn record_fetch(
         &mut self,
         client: u32,
         from: (Uuid, &Partition),
         records: &[(i64, Record)],
         jumped: bool,
     ) {
-        if self.exposure.is_exposed((from.0, from.1.index)) {
+        if self.exposure.is_exempt((from.0, from.1.index)) {
             return;
         }
         let process = client * 2 + 1;
         let log = self.log(from.0, from.1);
-        records.iter().for_each(|(offset, record)| log.saw(*offset, record));
+        records.iter().for_each(|(offset, record)| log.record_committed(*offset, record));
         if client == LAST_READER {
             log.found.extend(records.iter().cloned());
         }
@@ -266,13 +268,13 @@ impl Evidence {
 
     /// Records that a DeleteTopics request is about to be sent. `topic` is the current id for
     /// `name`.
-    pub fn asks_to_delete(&mut self, name: &str, topic: Option<Uuid>) {
+    pub fn record_delete_request(&mut self, name: &str, topic: Option<Uuid>) {
         *self.deletions_wanted.entry(name.to_owned()).or_default() += 1;
         self.deleted.extend(topic);
     }
 
     /// Whether the cluster has yet to recover from lost metadata or a restored broker disk.
-    pub fn is_repairing_loss(&self) -> bool {
+    pub fn is_recovering_from_loss(&self) -> bool {
         self.unverified_disk
             || self.metadata_lost && self.calm_since.is_none()
             || self.exposure.has_internal_topic()
@@ -284,7 +286,7 @@ impl Evidence {
     }
 
     /// The lowest end offset that a ListOffsets request sent now may return.
-    pub fn least_end(&mut self, topic: Uuid, partition: &Partition) -> i64 {
+    pub fn min_end_offset(&mut self, topic: Uuid, partition: &Partition) -> i64 {
         let log = self.log(topic, partition);
         let acknowledged = log.acknowledged.keys().next_back().map_or(0, |last| last + 1);
         acknowledged.max(log.latest)
@@ -292,8 +294,8 @@ impl Evidence {
 
     /// Checks that the end offset from ListOffsets, which identifies topics by name, is not below
     /// `least`.
-    pub fn saw_end(&mut self, topic: Uuid, partition: &Partition, least: i64, end: i64) {
-        if self.exposure.is_exposed((topic, partition.index)) {
+    pub fn check_end_offset(&mut self, topic: Uuid, partition: &Partition, least: i64, end: i64) {
+        if self.exposure.is_exempt((topic, partition.index)) {
             return;
         }
         let others =
@@ -305,50 +307,56 @@ impl Evidence {
         log.latest = log.latest.max(end);
         if end < least {
             let what = format!("the end offset of {partition} decreased from {least} to {end}");
-            self.object("end", partition, what);
+            self.report_violation("end", partition, what);
         }
     }
 
     /// Registers an offset commit before it is sent. Returns a serial number that the client stores
     /// in the offset's metadata string.
-    pub fn commits(&mut self) -> usize {
+    pub fn begin_offset_commit(&mut self) -> usize {
         self.commits.push(None);
         self.commits.len() - 1
     }
 
     /// Records that an offset commit succeeded, and that its topic was not recreated meanwhile.
-    pub fn committed(&mut self, number: usize, topic: Uuid) {
+    pub fn record_commit_success(&mut self, number: usize, topic: Uuid) {
         self.commits[number] = Some(topic);
     }
 
     /// Checks that a fetched committed offset belongs to `topic`, and not to a deleted topic of the
     /// same name. `number` is the serial number of the commit that wrote it.
-    pub fn saw_committed(&mut self, number: usize, topic: Uuid, group: &str, of: &Partition) {
+    pub fn check_committed_offset(
+        &mut self,
+        number: usize,
+        topic: Uuid,
+        group: &str,
+        of: &Partition,
+    ) {
         let Some(Some(committed_for)) = self.commits.get(number) else { return };
         if *committed_for != topic {
             let what = format!(
                 "group {group} got an offset of {of} that was committed for another topic of that name, \
                  which is deleted"
             );
-            self.object("group", of, what);
+            self.report_violation("group", of, what);
         }
     }
 
     /// The offset below which DeleteRecords may have removed records.
-    pub fn trimmed_to(&self, log: &Log) -> i64 {
+    pub fn deleted_before_offset(&self, log: &PartitionEvidence) -> i64 {
         let doubtful = self.trims_under_way.get(&log.partition).copied().unwrap_or(0);
         log.trimmed_to.max(doubtful)
     }
 
     /// Marks the outcome of every write to a partition as unknown.
-    pub(super) fn forget_commits(&mut self, id: (Uuid, i32)) {
+    pub(super) fn mark_writes_unknown(&mut self, id: (Uuid, i32)) {
         let Some(mut log) = self.logs.remove(&id) else { return };
         log.history = lab_history::History::new();
-        log.key = log.history.key(&log.partition.to_string());
+        log.key = log.history.partition_key(&log.partition.to_string());
         for value in &log.sent {
             let action = Action::Send(Send { key: log.key, offset: None, value: *value });
             log.history.push(Operation {
-                process: self.stranger(),
+                process: self.next_synthetic_client_id(),
                 outcome: Outcome::Info,
                 action,
             });
@@ -361,14 +369,14 @@ impl Evidence {
         self.logs.insert(id, log);
     }
 
-    fn stranger(&mut self) -> u32 {
+    fn next_synthetic_client_id(&mut self) -> u32 {
         self.strangers += 1;
         1_000 + self.strangers
     }
 }
 
-impl Log {
-    fn saw(&mut self, offset: i64, record: &Record) {
+impl PartitionEvidence {
+    fn record_committed(&mut self, offset: i64, record: &Record) {
         self.committed.entry(offset).or_insert(record.number);
         if let Some(key) = record.key {
             let records = self.keys.entry(key).or_default();

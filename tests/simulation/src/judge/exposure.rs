@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use metadata::{ClusterImage, Uuid};
 
-use super::Evidence;
+use super::CheckerEvidence;
 use super::transactions::LogId;
 use crate::history::{History, Operation};
 
 #[derive(Default)]
-pub struct Exposure {
+pub struct DurabilityExemptions {
     /// The partitions whose durability guarantee is currently suspended, with their topic names.
     current: BTreeMap<LogId, String>,
     /// How many times each partition's durability guarantee was suspended or restored.
@@ -26,12 +26,12 @@ pub struct Exposure {
     with_reused_epochs: BTreeSet<String>,
 }
 
-impl Exposure {
-    pub fn is_exposed(&self, log: LogId) -> bool {
+impl DurabilityExemptions {
+    pub fn is_exempt(&self, log: LogId) -> bool {
         self.current.contains_key(&log)
     }
 
-    pub fn was_exposed(&self, log: LogId) -> bool {
+    pub fn was_exempt(&self, log: LogId) -> bool {
         self.changes.contains_key(&log)
     }
 
@@ -59,7 +59,7 @@ impl Exposure {
     /// Whether to ignore a violation because a partition that transactions use has lost data beyond
     /// the durability guarantee. A transaction is atomic only while all its partitions keep their
     /// records.
-    pub(super) fn excuses(&self, kind: &str, subject: &str) -> bool {
+    pub(super) fn ignores_violation(&self, kind: &str, subject: &str) -> bool {
         let topic = subject.split('/').next().unwrap_or_default();
         let is_of_consumer = matches!(kind, "unstable" | "follower" | "wake-up" | "lost")
             && self.transactional_topics.contains(topic);
@@ -69,10 +69,10 @@ impl Exposure {
     }
 }
 
-impl Evidence {
+impl CheckerEvidence {
     /// Suspends the check that a partition's committed records are readable, after a data loss
     /// beyond the durability guarantee. Returns false if the check is already suspended.
-    pub fn expose(&mut self, history: &History, log: LogId, topic: &str) -> bool {
+    pub fn suspend_durability_check(&mut self, history: &History, log: LogId, topic: &str) -> bool {
         let exposure = &mut self.exposure;
         if exposure.current.insert(log, topic.to_owned()).is_some() {
             return false;
@@ -92,16 +92,16 @@ impl Evidence {
             exposure.voids_transactions = true;
             exposure.transactional_topics.extend(used.into_iter().filter(|it| it == topic));
         }
-        self.forget_commits(log);
+        self.mark_writes_unknown(log);
         self.reached.add("exposed");
-        self.tell("fault", format!("{topic}/{} is beyond the failure model", log.1));
+        self.log_event("fault", format!("{topic}/{} is beyond the failure model", log.1));
         true
     }
 
     /// Restores the durability guarantee for new records once the cluster has recovered, except in
     /// topics with an unrepairable batch.
-    pub fn end_exposure(&mut self, image: &ClusterImage) {
-        let Exposure { current, changes, restored_in, .. } = &mut self.exposure;
+    pub fn resume_durability_checks(&mut self, image: &ClusterImage) {
+        let DurabilityExemptions { current, changes, restored_in, .. } = &mut self.exposure;
         for (log, topic) in
             current.extract_if(.., |_, topic| !self.beyond_the_model.contains(topic))
         {

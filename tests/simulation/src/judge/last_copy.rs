@@ -11,29 +11,33 @@ use bytes::Bytes;
 use metadata::Uuid;
 use records::{RecordIter, batches};
 
-use super::evidence::Log;
-use super::{Evidence, Policy};
+use super::evidence::PartitionEvidence;
+use super::{CheckerEvidence, CleanupPolicy};
 use crate::client::{BATCH_BYTES_MAX, decode};
 use crate::cluster::Cluster;
 use crate::history::History;
 
 /// A committed record's offset, and the unique number that its producer gave it.
-type Committed = (i64, u64);
+type CommittedRecord = (i64, u64);
 
 /// Reports a violation if a committed record is on no disk. The report replaces any earlier
 /// violation, which is usually a symptom of the loss.
-pub fn check_last_copies(history: &History, cluster: &Cluster, evidence: &mut Evidence) {
+pub fn check_committed_records_on_disk(
+    history: &History,
+    cluster: &Cluster,
+    evidence: &mut CheckerEvidence,
+) {
     let destroyed = evidence.logs.iter().find_map(|((topic, _), log)| {
         let name = &log.partition.topic;
         if evidence.may_be_deleted(*topic, name)
             || evidence.beyond_the_model.contains(name)
-            || evidence.exposure.excuses("destroyed", name)
+            || evidence.exposure.ignores_violation("destroyed", name)
         {
             return None;
         }
-        let mut missing = retained(log, Policy::of(history, name));
-        missing.retain(|(offset, _)| *offset >= evidence.trimmed_to(log));
-        let missing = on_no_disk(cluster, *topic, log, missing);
+        let mut missing = must_be_retained(log, CleanupPolicy::of(history, name));
+        missing.retain(|(offset, _)| *offset >= evidence.deleted_before_offset(log));
+        let missing = missing_from_all_disks(cluster, *topic, log, missing);
         let (offset, number) = missing.first()?;
         let what = format!(
             "no disk has a copy of {} committed records of {}; the first is record {number} at offset {offset}",
@@ -44,28 +48,29 @@ pub fn check_last_copies(history: &History, cluster: &Cluster, evidence: &mut Ev
     });
     if let Some((partition, what)) = destroyed {
         evidence.violation = None;
-        evidence.object("destroyed", partition, what);
+        evidence.report_violation("destroyed", partition, what);
     }
 }
 
 /// Exempts the records that a fault has just erased from every disk, so that brokers are not blamed
 /// for losing them. Call it before any broker runs again.
-pub fn excuse_destroyed(cluster: &Cluster, evidence: &mut Evidence) {
+pub fn exempt_destroyed_records(cluster: &Cluster, evidence: &mut CheckerEvidence) {
     for ((topic, _), log) in &mut evidence.logs {
-        let destroyed = on_no_disk(cluster, *topic, log, log.formerly_committed.clone());
+        let destroyed =
+            missing_from_all_disks(cluster, *topic, log, log.formerly_committed.clone());
         log.formerly_committed.retain(|it| !destroyed.contains(it));
     }
 }
 
 /// Returns the subset of `records` that is not intact on any broker's disk.
-fn on_no_disk(
+fn missing_from_all_disks(
     cluster: &Cluster,
     topic: Uuid,
-    log: &Log,
-    mut records: BTreeSet<Committed>,
-) -> BTreeSet<Committed> {
+    log: &PartitionEvidence,
+    mut records: BTreeSet<CommittedRecord>,
+) -> BTreeSet<CommittedRecord> {
     // Look up the topic's current name: `janus strays restore --as` may have renamed it.
-    let renamed = cluster.metadata.with(|image| image.topic_names.get(&topic).cloned());
+    let renamed = cluster.metadata.with_image(|image| image.topic_names.get(&topic).cloned());
     let names = [Some(log.partition.topic.as_str()), renamed.as_deref()].into_iter().flatten();
     let mut files =
         names.flat_map(|name| files_of(cluster, format!("{name}-{}", log.partition.index)));
@@ -78,7 +83,7 @@ fn on_no_disk(
 }
 
 /// The committed records that neither retention nor compaction may remove.
-fn retained(log: &Log, policy: Policy) -> BTreeSet<Committed> {
+fn must_be_retained(log: &PartitionEvidence, policy: CleanupPolicy) -> BTreeSet<CommittedRecord> {
     if policy.expires || policy.compacts {
         return BTreeSet::new();
     }
@@ -101,7 +106,7 @@ fn files_of(cluster: &Cluster, replica: String) -> impl Iterator<Item = PathBuf>
     files.filter(|path| path.extension().is_some_and(|it| it == "log" || it == "truncated"))
 }
 
-fn remove_found(file: &Path, missing: &mut BTreeSet<Committed>) {
+fn remove_found(file: &Path, missing: &mut BTreeSet<CommittedRecord>) {
     let bytes = Bytes::from(std::fs::read(file).unwrap_or_default());
     for found in decode_all(&bytes) {
         missing.remove(&found);
@@ -109,7 +114,7 @@ fn remove_found(file: &Path, missing: &mut BTreeSet<Committed>) {
 }
 
 /// The clients' records in the intact batches of `bytes`.
-pub(super) fn decode_all(bytes: &Bytes) -> impl Iterator<Item = Committed> {
+pub(super) fn decode_all(bytes: &Bytes) -> impl Iterator<Item = CommittedRecord> {
     let batch_at = |position: usize| {
         let (range, header) = batches(&bytes[position..]).next()?.ok()?;
         let batch = bytes.slice(position..position + range.end);

@@ -26,17 +26,17 @@ use lab_history::FinalRead;
 use metadata::{ClusterImage, Uuid};
 
 pub use directories::check_directories;
-pub use evidence::{Event, Evidence, LAST_READER, OPERATOR, Record, WAIT_TIMEOUT, now};
+pub use evidence::{CheckerEvidence, Event, LAST_READER, OPERATOR, Record, WAIT_TIMEOUT, now};
 pub use flushing::{find_unsynced, syncs_every_record};
-pub use last_copy::{check_last_copies, excuse_destroyed};
-pub use purges::Purges;
+pub use last_copy::{check_committed_records_on_disk, exempt_destroyed_records};
+pub use purges::CompactionPurgeChecker;
 pub use replicas::{check_compacted, check_replicas, files_in, is_intact, is_ordered, segments_in};
-pub use throttling::ThrottledCopies;
+pub use throttling::ThrottledReassignments;
 pub use transactions::{LogId, Read, Transaction, Write, check_transactions};
 pub use users::{Access, check_users};
 
 use crate::history::{History, Operation};
-use evidence::Log;
+use evidence::PartitionEvidence;
 
 /// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,12 +50,12 @@ pub struct Violation {
 
 /// Whether retention or compaction may remove a topic's records during this run.
 #[derive(Clone, Copy, Debug, Default)]
-struct Policy {
+struct CleanupPolicy {
     expires: bool,
     compacts: bool,
 }
 
-impl Policy {
+impl CleanupPolicy {
     fn of(history: &History, topic: &str) -> Self {
         let altered =
             history.clients.iter().flat_map(|it| &it.steps).filter_map(|step| {
@@ -74,11 +74,11 @@ impl Policy {
 }
 
 /// Checks the clients' results after the final read.
-pub fn check_evidence(history: &History, evidence: &mut Evidence, image: &ClusterImage) {
+pub fn check_evidence(history: &History, evidence: &mut CheckerEvidence, image: &ClusterImage) {
     let logs = std::mem::take(&mut evidence.logs);
     for ((topic, _), log) in &logs {
-        let policy = Policy::of(history, &log.partition.topic);
-        let trimmed_to = evidence.trimmed_to(log);
+        let policy = CleanupPolicy::of(history, &log.partition.topic);
+        let trimmed_to = evidence.deleted_before_offset(log);
         // Skip the order check if offsets may restart: feature level 1 does not record deletions,
         // so a metadata recovery may recreate a deleted topic with empty logs.
         let may_restart =
@@ -89,7 +89,7 @@ pub fn check_evidence(history: &History, evidence: &mut Evidence, image: &Cluste
         if image.topic_names.contains_key(topic) {
             check_acknowledged(log, policy, trimmed_to, evidence);
             if policy.compacts && !policy.expires && log.found_all {
-                check_keys(log, &log.found, "readers end", trimmed_to, evidence);
+                check_latest_values(log, &log.found, "readers end", trimmed_to, evidence);
             }
         } else {
             check_deleted(*topic, log, evidence);
@@ -100,19 +100,29 @@ pub fn check_evidence(history: &History, evidence: &mut Evidence, image: &Cluste
 
 /// Runs the `lab_history` checker, ignoring gaps that retention, compaction or DeleteRecords can
 /// explain.
-fn check_order(log: &Log, policy: Policy, trimmed_to: i64, evidence: &mut Evidence) {
+fn check_order(
+    log: &PartitionEvidence,
+    policy: CleanupPolicy,
+    trimmed_to: i64,
+    evidence: &mut CheckerEvidence,
+) {
     let complete = !policy.expires && !policy.compacts && trimmed_to == 0;
     let verdict = lab_history::check(&log.history, FinalRead::Partial);
     for (kind, finding) in verdict.violations() {
         if complete || !matches!(kind, "lost" | "skipped") {
             let example = finding.examples.first().cloned().unwrap_or_default();
-            evidence.object(kind, &log.partition, format!("{kind}: {example}"));
+            evidence.report_violation(kind, &log.partition, format!("{kind}: {example}"));
         }
     }
 }
 
 /// Checks that every committed record that was not deleted is readable at its offset.
-fn check_acknowledged(log: &Log, policy: Policy, trimmed_to: i64, evidence: &mut Evidence) {
+fn check_acknowledged(
+    log: &PartitionEvidence,
+    policy: CleanupPolicy,
+    trimmed_to: i64,
+    evidence: &mut CheckerEvidence,
+) {
     if policy.compacts || !log.found_all {
         return;
     }
@@ -134,17 +144,17 @@ fn check_acknowledged(log: &Log, policy: Policy, trimmed_to: i64, evidence: &mut
         missing.len(),
         log.committed.len()
     );
-    evidence.object("lost", &log.partition, what);
+    evidence.report_violation("lost", &log.partition, what);
 }
 
 /// Checks that `found`, a whole compacted log, has the latest value of each key. `readers` is for
 /// the error message.
-fn check_keys(
-    log: &Log,
+fn check_latest_values(
+    log: &PartitionEvidence,
     found: &BTreeMap<i64, Record>,
     readers: &str,
     trimmed_to: i64,
-    evidence: &mut Evidence,
+    evidence: &mut CheckerEvidence,
 ) {
     for (key, records) in &log.keys {
         let Some((offset, (number, tombstone))) = records.last_key_value() else { continue };
@@ -167,38 +177,38 @@ fn check_keys(
                 log.partition
             ),
         };
-        evidence.object("compaction", &log.partition, what);
+        evidence.report_violation("compaction", &log.partition, what);
     }
 }
 
 /// Checks that each DeleteTopics request deleted at most one topic of a given name, even if a
 /// broker forwarded it to a controller several times.
-pub fn check_deletions(deletions: &BTreeMap<Arc<str>, u32>, evidence: &mut Evidence) {
+pub fn check_deletions(deletions: &BTreeMap<Arc<str>, u32>, evidence: &mut CheckerEvidence) {
     for (name, count) in deletions {
         let wanted = evidence.deletions_wanted.get(&**name).copied().unwrap_or(0);
         if *count > wanted {
             let what = format!(
                 "{count} topics {name} were deleted, and clients sent {wanted} requests for it"
             );
-            evidence.object("deleted", name, what);
+            evidence.report_violation("deleted", name, what);
         }
     }
 }
 
 /// Checks that a topic has disappeared only if a client deleted it.
-fn check_deleted(topic: Uuid, log: &Log, evidence: &mut Evidence) {
+fn check_deleted(topic: Uuid, log: &PartitionEvidence, evidence: &mut CheckerEvidence) {
     let name = &log.partition.topic;
     if !evidence.may_be_deleted(topic, name) {
         let what = format!(
             "topic {name} is missing or has a different topic id, but no client deleted it"
         );
-        evidence.object("vanished", name, what);
+        evidence.report_violation("vanished", name, what);
     }
 }
 
 /// Describes why a cluster is unhealthy: inactive brokers, and under-replicated or leaderless
 /// partitions.
-pub fn deficits(image: &ClusterImage, brokers: usize) -> Vec<String> {
+pub fn health_problems(image: &ClusterImage, brokers: usize) -> Vec<String> {
     let active = image.brokers.values().filter(|it| !it.fenced && !it.in_controlled_shutdown);
     let active: BTreeSet<i32> = active.map(|it| it.id).collect();
     let absent = (1..=brokers as i32).filter(|id| !active.contains(id));

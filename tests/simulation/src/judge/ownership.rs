@@ -3,18 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::transactions::LogId;
-use super::{Evidence, now};
+use super::{CheckerEvidence, now};
 use crate::kernel::Time;
 
 #[derive(Default)]
-pub struct Ownership {
+pub struct PartitionOwnership {
     /// Each member's partitions and its earliest possible eviction time, by client number.
     members: BTreeMap<u32, (BTreeSet<LogId>, Time)>,
     /// When a member last started or stopped.
     pub changed: Time,
 }
 
-impl Ownership {
+impl PartitionOwnership {
     pub fn owner(&self, partition: LogId) -> Option<u32> {
         let mut members = self.members.iter();
         members
@@ -23,17 +23,23 @@ impl Ownership {
     }
 }
 
-impl Evidence {
-    pub fn group(&mut self, group: &str) -> &mut Ownership {
+impl CheckerEvidence {
+    pub fn group(&mut self, group: &str) -> &mut PartitionOwnership {
         self.groups.entry(group.to_owned()).or_default()
     }
 
     /// Records that group member `client` owns exactly `partitions`, until time `until` at the
     /// latest.
-    pub fn owns(&mut self, group: &str, client: u32, partitions: BTreeSet<LogId>, until: Time) {
+    pub fn record_ownership(
+        &mut self,
+        group: &str,
+        client: u32,
+        partitions: BTreeSet<LogId>,
+        until: Time,
+    ) {
         // Clear the recorded partition owners after data loss, because the group coordinator may
         // have loaded a stale or recreated `__consumer_offsets`.
-        if self.is_repairing_loss() {
+        if self.is_recovering_from_loss() {
             return self.group(group).members.clear();
         }
         let ownership = self.group(group);
@@ -44,7 +50,7 @@ impl Evidence {
             let what = format!(
                 "group {group} assigned partition {partition} to client {client} while client {owner} owns it"
             );
-            self.object("owners", format!("group {group}"), what);
+            self.report_violation("owners", format!("group {group}"), what);
         }
     }
 }

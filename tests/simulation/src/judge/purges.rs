@@ -12,26 +12,25 @@ use config::directory::format_uuid;
 use metadata::{BrokerId, Uuid};
 
 use super::committed_view::read_log;
-use super::{Evidence, LogId, Policy, files_in, segments_in};
+use super::{CheckerEvidence, CleanupPolicy, LogId, files_in, segments_in};
 use crate::cluster::{Cluster, id_of};
 use crate::history::{History, Operation};
 use crate::kernel::{NodeId, Time};
 use crate::system_calls::kernel;
 
 #[derive(Default)]
-pub struct Purges(BTreeMap<LogId, Watched>);
+pub struct CompactionPurgeChecker(BTreeMap<LogId, WatchedPartition>);
 
 #[derive(Default)]
-struct Watched {
+struct WatchedPartition {
     /// When the partition was last reassigned, and how often it was exposed.
     era: (Time, u32),
     /// The highest end offset that any replica has had.
     end: i64,
-    replicas: BTreeMap<BrokerId, Replica>,
+    replicas: BTreeMap<BrokerId, ReplicaSnapshot>,
 }
 
-/// One look at a replica's files.
-struct Replica {
+struct ReplicaSnapshot {
     /// The log's directory, and the number of its broker's power cuts.
     disk: (PathBuf, u64),
     start: i64,
@@ -49,14 +48,14 @@ struct Replica {
     needs_from: Option<i64>,
 }
 
-impl Purges {
+impl CompactionPurgeChecker {
     /// Looks at every compacted partition. `corrupt` lists the brokers that have a corrupt batch.
     pub fn check(
         &mut self,
         history: &History,
         cluster: &Cluster,
         corrupt: &[BrokerId],
-        evidence: &mut Evidence,
+        evidence: &mut CheckerEvidence,
     ) {
         // Brokers may act on assignments that a replaced store lacks, and a leader with an
         // unverified disk may lack committed records.
@@ -64,7 +63,8 @@ impl Purges {
             return self.0.values_mut().for_each(|it| it.replicas.clear());
         }
         let image = cluster.metadata.image();
-        for partition in image.partitions.values().filter(|it| only_compacts(history, &it.id.topic))
+        for partition in
+            image.partitions.values().filter(|it| is_compact_only(history, &it.id.topic))
         {
             let Some(topic) = image.topics.get(&partition.id.topic) else { continue };
             let (log, name) = ((topic.id, partition.id.partition), partition.id.to_string());
@@ -72,12 +72,11 @@ impl Purges {
             let mut before = std::mem::take(&mut watched.replicas);
             let era =
                 (cluster.metadata.reassigned_at(log.0, log.1), evidence.exposure.generation(log));
-            if std::mem::replace(&mut watched.era, era) != era || evidence.exposure.is_exposed(log)
-            {
+            if std::mem::replace(&mut watched.era, era) != era || evidence.exposure.is_exempt(log) {
                 before.clear();
             }
             for node in cluster.layout.broker_nodes().filter(|it| !corrupt.contains(&id_of(*it))) {
-                let replica = Replica::read(cluster, node, topic.id, &name);
+                let replica = ReplicaSnapshot::read(cluster, node, topic.id, &name);
                 watched.replicas.extend(replica.map(|it| (id_of(node), it)));
             }
             watched.end = watched.replicas.values().map(|it| it.end).fold(watched.end, i64::max);
@@ -92,15 +91,15 @@ impl Purges {
                 let joined = partition.isr.contains(broker).then_some(watched.end);
                 replica.needs_from = before.get(broker).and_then(|it| it.needs_from).or(joined);
             }
-            if let Some(what) = watched.missed_purge(&before) {
-                evidence.object("purge", &partition.id.topic, format!("{name}: {what}"));
+            if let Some(what) = watched.find_premature_purge(&before) {
+                evidence.report_violation("purge", &partition.id.topic, format!("{name}: {what}"));
             }
         }
     }
 }
 
-impl Watched {
-    fn missed_purge(&self, before: &BTreeMap<BrokerId, Replica>) -> Option<String> {
+impl WatchedPartition {
+    fn find_premature_purge(&self, before: &BTreeMap<BrokerId, ReplicaSnapshot>) -> Option<String> {
         let mut expiring =
             before.iter().flat_map(|(broker, old)| old.expiring.iter().map(move |it| (broker, it)));
         expiring.find_map(|(broker, (offset, key))| {
@@ -114,7 +113,7 @@ impl Watched {
             {
                 return None;
             }
-            let (other, Replica { end, .. }) = self.replicas.iter().find(|(_, it)| {
+            let (other, ReplicaSnapshot { end, .. }) = self.replicas.iter().find(|(_, it)| {
                 it.needs_from.is_some_and(|from| from.max(it.end) <= *offset)
             })?;
             let what = if key.is_some() { "tombstone" } else { "marker" };
@@ -125,7 +124,7 @@ impl Watched {
     }
 }
 
-impl Replica {
+impl ReplicaSnapshot {
     /// Returns `None` unless the broker has exactly one intact log of the partition `name`, without
     /// an interrupted swap of segments.
     fn read(cluster: &Cluster, node: NodeId, topic: Uuid, name: &str) -> Option<Self> {
@@ -164,8 +163,8 @@ impl Replica {
 }
 
 /// Whether compaction removes records of `topic`, and neither retention nor DeleteRecords does.
-fn only_compacts(history: &History, topic: &str) -> bool {
-    let Policy { compacts, expires } = Policy::of(history, topic);
+fn is_compact_only(history: &History, topic: &str) -> bool {
+    let CleanupPolicy { compacts, expires } = CleanupPolicy::of(history, topic);
     let trims = |it: &Operation| matches!(it, Operation::Trim { of, .. } if of.topic == topic);
     compacts && !expires && !history.operations().any(trims)
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use metadata::ClusterImage;
 use records::{RecordIter, batches};
 
-use super::{Evidence, Policy, Record, check_keys};
+use super::{CheckerEvidence, CleanupPolicy, Record, check_latest_values};
 use crate::client::{BATCH_BYTES_MAX, decode};
 use crate::cluster::{Cluster, id_of};
 use crate::history::{History, Partition};
@@ -20,12 +20,14 @@ pub fn check_replicas(
     history: &History,
     cluster: &Cluster,
     image: &ClusterImage,
-    evidence: &mut Evidence,
+    evidence: &mut CheckerEvidence,
 ) {
     let compacted: Vec<&str> = evidence
         .logs
         .values()
-        .filter(|log| !log.keys.is_empty() || Policy::of(history, &log.partition.topic).compacts)
+        .filter(|log| {
+            !log.keys.is_empty() || CleanupPolicy::of(history, &log.partition.topic).compacts
+        })
         .map(|log| &*log.partition.topic)
         .collect();
     let is_sound = |broker: i32| !evidence.damaged.contains(&broker);
@@ -49,12 +51,12 @@ pub fn check_replicas(
             .broker_nodes()
             .filter(|node| is_sound(id_of(*node)) && partition.isr.contains(&id_of(*node)));
         let directories: Vec<(i32, PathBuf)> = replicas
-            .map(|node| (id_of(node), cluster.replica(node, &current_name(partition))))
+            .map(|node| (id_of(node), cluster.replica_directory(node, &current_name(partition))))
             .collect();
         let replicas: Vec<(i32, Batches)> =
             directories.iter().map(|(id, directory)| (*id, read_batches(directory))).collect();
         let Some(start) = log.found.keys().next() else { continue };
-        let first = match Policy::of(history, name).expires {
+        let first = match CleanupPolicy::of(history, name).expires {
             // Start at the highest log start offset, because each replica applies retention
             // independently.
             true => {
@@ -68,8 +70,9 @@ pub fn check_replicas(
         };
         // Skip the offsets that DeleteRecords removed if the leader may have a restored disk or was
         // elected uncleanly: unlike its followers, it may still have those records.
-        let is_outdated = evidence.outdated_disk || evidence.exposure.was_exposed((*topic, *index));
-        let first = if is_outdated { first.max(evidence.trimmed_to(log)) } else { first };
+        let is_outdated = evidence.outdated_disk || evidence.exposure.was_exempt((*topic, *index));
+        let first =
+            if is_outdated { first.max(evidence.deleted_before_offset(log)) } else { first };
         let shared = |batches: &Batches| -> Batches {
             let shared = batches.range(first..).take_while(|(offset, _)| *offset <= last);
             shared.map(|(offset, batch)| (*offset, *batch)).collect()
@@ -97,7 +100,7 @@ pub fn check_replicas(
         }
     }
     for (partition, what) in differences {
-        evidence.object("replicas", partition, what);
+        evidence.report_violation("replicas", partition, what);
     }
 }
 
@@ -107,37 +110,37 @@ pub fn check_compacted(
     history: &History,
     cluster: &Cluster,
     image: &ClusterImage,
-    evidence: &mut Evidence,
+    evidence: &mut CheckerEvidence,
 ) {
     let logs = std::mem::take(&mut evidence.logs);
     for ((topic, index), log) in &logs {
         let name = &log.partition.topic;
-        let policy = Policy::of(history, name);
+        let policy = CleanupPolicy::of(history, name);
         let partition = image.topic_names.get(topic).and_then(|it| image.partition(it, *index));
         let Some(partition) = partition.filter(|_| policy.compacts && !policy.expires) else {
             continue;
         };
-        let trimmed_to = evidence.trimmed_to(log);
+        let trimmed_to = evidence.deleted_before_offset(log);
         let nodes = cluster.layout.broker_nodes();
         let mut values = Vec::new();
         for node in nodes.filter(|node| partition.isr.contains(&id_of(*node))) {
-            let directory = cluster.replica(node, &current_name(partition));
+            let directory = cluster.replica_directory(node, &current_name(partition));
             // Skip a replica with corruption that its broker has not detected yet.
             let Some(found) = read_records(&directory) else { continue };
             let reader = format!("the log of broker {} ends", id_of(node));
             // After data loss, check only the writes acknowledged since the loss: on this replica,
             // compaction may have removed an older value in favor of a record that was then lost.
-            let checked_from = match evidence.exposure.was_exposed((*topic, *index)) {
+            let checked_from = match evidence.exposure.was_exempt((*topic, *index)) {
                 true => log.acknowledged.keys().next().copied().unwrap_or(i64::MAX),
                 false => 0,
             };
-            check_keys(log, &found, &reader, trimmed_to.max(checked_from), evidence);
-            values.push((id_of(node), values_of(&found)));
+            check_latest_values(log, &found, &reader, trimmed_to.max(checked_from), evidence);
+            values.push((id_of(node), latest_values(&found)));
         }
         // Do not compare replicas after data loss: a follower may have compacted away a value whose
         // replacement was then lost. Also skip the comparison after DeleteRecords, because each
         // replica deletes its old segments independently.
-        let is_comparable = !evidence.exposure.was_exposed((*topic, *index)) && trimmed_to == 0;
+        let is_comparable = !evidence.exposure.was_exempt((*topic, *index)) && trimmed_to == 0;
         let different = values.windows(2).find(|pair| pair[0].1 != pair[1].1);
         if let Some([(one, ours), (other, theirs)]) = different.filter(|_| is_comparable) {
             let key = ours.keys().chain(theirs.keys()).find(|it| ours.get(it) != theirs.get(it));
@@ -146,7 +149,7 @@ pub fn check_compacted(
                 key.copied().unwrap_or_default(),
                 log.partition
             );
-            evidence.object("replicas", &log.partition, what);
+            evidence.report_violation("replicas", &log.partition, what);
         }
     }
     evidence.logs = logs;
@@ -154,7 +157,7 @@ pub fn check_compacted(
 
 /// Maps each key to the unique number of its latest record, as seen by a consumer that has read the
 /// whole log.
-fn values_of(records: &BTreeMap<i64, Record>) -> BTreeMap<u32, u64> {
+fn latest_values(records: &BTreeMap<i64, Record>) -> BTreeMap<u32, u64> {
     let latest: BTreeMap<u32, &Record> =
         records.values().filter_map(|it| Some((it.key?, it))).collect();
     latest.into_iter().filter(|(_, it)| !it.tombstone).map(|(key, it)| (key, it.number)).collect()

@@ -13,12 +13,12 @@ use crate::kernel::{SECOND, Time};
 /// The size in bytes of each replica that reassignments have been adding since the last fault, by
 /// destination broker.
 #[derive(Default)]
-pub struct ThrottledCopies(BTreeMap<i32, BTreeMap<TopicPartition, u64>>);
+pub struct ThrottledReassignments(BTreeMap<i32, BTreeMap<TopicPartition, u64>>);
 
-impl ThrottledCopies {
+impl ThrottledReassignments {
     /// The extra recovery time to allow for throttled replication. Zero unless every out-of-sync
     /// replica is being added by a reassignment.
-    pub fn delay(&mut self, history: &History, cluster: &Cluster) -> Time {
+    pub fn extra_recovery_time(&mut self, history: &History, cluster: &Cluster) -> Time {
         let rate = history.setting("janus.healing.throttled.rate");
         let Some(rate) = rate.and_then(|it| it.parse::<u64>().ok()) else { return 0 };
         let (image, mut is_copying, mut lacks_others) = (cluster.metadata.image(), false, false);
@@ -30,7 +30,8 @@ impl ThrottledCopies {
                     lacks_others |= partition.replicas.contains(&id_of(node));
                     continue;
                 }
-                let segments = segments_in(&cluster.replica(node, &current_name(partition)));
+                let segments =
+                    segments_in(&cluster.replica_directory(node, &current_name(partition)));
                 let bytes =
                     segments.iter().filter_map(|it| it.metadata().ok()).map(|it| it.len()).sum();
                 self.0.entry(id_of(node)).or_default().insert(partition.id.clone(), bytes);

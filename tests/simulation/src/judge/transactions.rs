@@ -10,8 +10,8 @@ use lab_history::{Action, FinalRead, Operation, Outcome, Poll, Send, Span, Step}
 use metadata::Uuid;
 
 use super::committed_view::add_replica_views;
-use super::decisions::check_decisions;
-use super::{Evidence, Policy};
+use super::decisions::check_markers_have_prepare_records;
+use super::{CheckerEvidence, CleanupPolicy};
 use crate::cluster::Cluster;
 use crate::history::History;
 use crate::kernel::Time;
@@ -94,11 +94,11 @@ pub struct Read {
 }
 
 /// Checks the atomicity and isolation of all transactions. Call it after the final read.
-pub fn check_transactions(history: &History, cluster: &Cluster, evidence: &mut Evidence) {
+pub fn check_transactions(history: &History, cluster: &Cluster, evidence: &mut CheckerEvidence) {
     if evidence.exposure.voids_transactions {
         return;
     }
-    check_decisions(history, cluster, evidence);
+    check_markers_have_prepare_records(history, cluster, evidence);
     add_replica_views(history, cluster, evidence);
     let mut transactions = std::mem::take(&mut evidence.transactions);
     let seen: BTreeSet<u64> =
@@ -109,7 +109,11 @@ pub fn check_transactions(history: &History, cluster: &Cluster, evidence: &mut E
     let verdict = lab_history::check(&transactions.lab_history(evidence), FinalRead::Partial);
     let applies = |kind: &str| LAB_FINDINGS.contains(&kind);
     for (kind, finding) in verdict.violations().filter(|(kind, _)| applies(kind)) {
-        evidence.object(kind, "transaction", finding.examples.first().cloned().unwrap_or_default());
+        evidence.report_violation(
+            kind,
+            "transaction",
+            finding.examples.first().cloned().unwrap_or_default(),
+        );
     }
     for read in &transactions.reads {
         transactions.check_complete(read, history, evidence);
@@ -139,7 +143,11 @@ impl Transactions {
 
     /// Finds a deleted record that has reappeared: it is in `visible`, but the committed tombstone
     /// for its key is not. Returns the record's unique number.
-    pub(super) fn resurrected(&self, log: LogId, visible: &BTreeMap<i64, u64>) -> Option<u64> {
+    pub(super) fn find_resurrected_record(
+        &self,
+        log: LogId,
+        visible: &BTreeMap<i64, u64>,
+    ) -> Option<u64> {
         let is_visible = |write: &Write| write.offset.is_some_and(|it| visible.contains_key(&it));
         let mut deletions = self
             .writes_to(log)
@@ -167,9 +175,9 @@ impl Transactions {
 
     /// Checks that a read has every non-transactional or committed record in its range, unless
     /// compaction may remove it.
-    fn check_complete(&self, read: &Read, history: &History, evidence: &mut Evidence) {
+    fn check_complete(&self, read: &Read, history: &History, evidence: &mut CheckerEvidence) {
         let log = &evidence.logs[&read.log];
-        let compacts = Policy::of(history, &log.partition.topic).compacts;
+        let compacts = CleanupPolicy::of(history, &log.partition.topic).compacts;
         let is_required =
             |number: u64| match self.writes_to(read.log).find(|(_, it)| it.number == number) {
                 Some((transaction, write)) => {
@@ -188,7 +196,7 @@ impl Transactions {
                 "offsets {:?} of {} on broker {} lack the committed record {number} at offset {offset}",
                 read.offsets, log.partition, read.broker
             );
-            evidence.object("partial", "transaction", what);
+            evidence.report_violation("partial", "transaction", what);
         }
     }
 
@@ -204,12 +212,12 @@ impl Transactions {
             })
     }
 
-    fn lab_history(&self, evidence: &Evidence) -> lab_history::History {
+    fn lab_history(&self, evidence: &CheckerEvidence) -> lab_history::History {
         let mut history = lab_history::History::new();
         let keys: BTreeMap<LogId, u32> = evidence
             .logs
             .iter()
-            .map(|(id, log)| (*id, history.key(&format!("{} ({})", log.partition, id.0))))
+            .map(|(id, log)| (*id, history.partition_key(&format!("{} ({})", log.partition, id.0))))
             .collect();
         let span = |it: &Range<Time>| Span { from_us: micros(it.start), to_us: micros(it.end) };
         let mut push = |process: usize, outcome, action| {

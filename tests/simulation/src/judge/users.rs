@@ -2,7 +2,7 @@
 
 use metadata::ClusterImage;
 
-use super::Evidence;
+use super::CheckerEvidence;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
@@ -19,14 +19,14 @@ pub struct AccessChange {
     is_in_every_copy: bool,
 }
 
-impl Evidence {
-    pub fn changed_access(&mut self, user: &str, access: Access, attempts: u32) {
+impl CheckerEvidence {
+    pub fn record_access_change(&mut self, user: &str, access: Access, attempts: u32) {
         let is_in_every_copy = self.events.iter().all(|it| it.who != "fault");
         self.users.insert(user.to_owned(), AccessChange { attempts, access, is_in_every_copy });
     }
 }
 
-pub fn check_users(image: &ClusterImage, evidence: &mut Evidence) {
+pub fn check_users(image: &ClusterImage, evidence: &mut CheckerEvidence) {
     for (user, AccessChange { access, is_in_every_copy, .. }) in std::mem::take(&mut evidence.users)
     {
         let entities = [
@@ -39,7 +39,11 @@ pub fn check_users(image: &ClusterImage, evidence: &mut Evidence) {
             wrong.filter(|_| is_in_every_copy || !evidence.metadata_lost)
         {
             let problem = if exists { "is back" } else { "is lost" };
-            evidence.object("security", &user, format!("the {entity} of user {user} {problem}"));
+            evidence.report_violation(
+                "security",
+                &user,
+                format!("the {entity} of user {user} {problem}"),
+            );
         }
     }
 }

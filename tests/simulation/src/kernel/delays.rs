@@ -23,7 +23,7 @@ pub(super) struct Request {
 impl ConnectionDelay {
     /// Returns the delayed arrival time of `request` or its response, or `None` if this delay does
     /// not apply. `earliest` is the undelayed arrival time.
-    pub(super) fn hold(&mut self, request: &Request, earliest: Time) -> Option<Time> {
+    pub(super) fn delayed_arrival(&mut self, request: &Request, earliest: Time) -> Option<Time> {
         let matches = self.api_key == request.api_key
             && self.server.is_none_or(|it| it == request.server)
             && self.ports.contains(&request.port);

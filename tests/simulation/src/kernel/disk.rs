@@ -12,9 +12,9 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{FileType, Mode, OFlags};
 use rustix::io::{pread, pwrite};
 
-use super::names::Names;
-use super::volumes::{PowerCutTrigger, Volume, relative};
-use super::{Errno, Kernel, NodeId, Random, Running, Time};
+use super::names::UnsyncedDirectories;
+use super::volumes::{LogDirFaults, PowerCutTrigger, relative};
+use super::{Errno, ExecutionContext, Kernel, NodeId, Random, Time};
 
 /// The active faults of a node's disk. They persist across process restarts.
 #[derive(Clone, Debug, Default)]
@@ -38,20 +38,20 @@ pub struct DiskFaults {
 pub struct Disk {
     pub syncs: u64,
     pub writes: u64,
-    pub(super) names: Names,
-    pub(super) volumes: BTreeMap<PathBuf, Volume>,
+    pub(super) names: UnsyncedDirectories,
+    pub(super) volumes: BTreeMap<PathBuf, LogDirFaults>,
     /// The pending power cut of each node, if any.
     pub(super) triggers: Vec<Option<PowerCutTrigger>>,
     /// The active disk faults of each node.
     faults: Vec<DiskFaults>,
-    unsynced: BTreeMap<FileId, Unsynced>,
+    unsynced: BTreeMap<FileId, UnsyncedFile>,
 }
 
 /// Identifies a file by its device and inode numbers.
 pub(super) type FileId = (u64, u64);
 
 /// A file with contents that are not durable.
-struct Unsynced {
+struct UnsyncedFile {
     node: NodeId,
     /// A sequence number that orders files by their first write. Inode numbers would differ between
     /// runs.
@@ -59,11 +59,11 @@ struct Unsynced {
     /// The simulator's own descriptor for the file, which stays valid if the file is renamed.
     file: OwnedFd,
     /// The file's unsynced changes, oldest first.
-    changes: Vec<Change>,
+    changes: Vec<UndoRecord>,
 }
 
 /// The undo record of one unsynced write or truncation.
-struct Change {
+struct UndoRecord {
     position: u64,
     before: Vec<u8>,
     length_before: u64,
@@ -78,9 +78,9 @@ impl Kernel {
         position: u64,
         length: usize,
     ) -> Result<usize, Errno> {
-        let Some(stat) = regular(file) else { return Ok(length) };
+        let Some(stat) = regular_file_stat(file) else { return Ok(length) };
         let growth = (position + length as u64).saturating_sub(stat.length).min(length as u64);
-        let mut fitting = self.change_volume(file, growth)?;
+        let mut fitting = self.apply_log_dir_faults(file, growth)?;
         let faults = &mut self.disk.faults[self.current];
         if faults.fails_writes {
             return Err(Errno::IO);
@@ -94,8 +94,8 @@ impl Kernel {
             return Err(Errno::NOSPC);
         }
         let time = faults.write_time;
-        self.hold_up(time);
-        self.change_file(file, position, allowed as u64);
+        self.block_on_disk(time);
+        self.record_file_change(file, position, allowed as u64);
         Ok(allowed)
     }
 
@@ -104,8 +104,8 @@ impl Kernel {
         if self.disk.faults[self.current].fails_writes {
             return Err(Errno::IO);
         }
-        self.change_volume(file, 0)?;
-        self.change_file(file, length, u64::MAX);
+        self.apply_log_dir_faults(file, 0)?;
+        self.record_file_change(file, length, u64::MAX);
         Ok(())
     }
 
@@ -113,15 +113,15 @@ impl Kernel {
     pub fn sync(&mut self, file: BorrowedFd<'_>) -> Result<(), Errno> {
         let faults = &self.disk.faults[self.current];
         let (fails, time) = (faults.fails_syncs, faults.sync_time);
-        self.hold_up(time);
+        self.block_on_disk(time);
         if fails {
             return Err(Errno::IO);
         }
-        self.change_volume(file, 0)?;
+        self.apply_log_dir_faults(file, 0)?;
         self.disk.syncs += 1;
-        if let Some(stat) = identify(file) {
+        if let Some(stat) = stat_of(file) {
             self.disk.unsynced.remove(&stat.id);
-            self.disk.names.synced(stat.id);
+            self.disk.names.mark_synced(stat.id);
         }
         Ok(())
     }
@@ -129,13 +129,16 @@ impl Kernel {
     /// Whether the running process can open a file.
     pub fn is_readable(&self, path: &Path) -> bool {
         let unreadable = self.disk.faults[self.current].unreadable.as_ref();
-        self.running != Running::Process
+        self.running != ExecutionContext::Process
             || unreadable.is_none_or(|it| !relative(path).starts_with(it))
     }
 
     /// Fails if the disk of the running process rejects directory operations.
-    pub(super) fn change_names(&mut self, directory: BorrowedFd<'_>) -> Result<(), Errno> {
-        self.change_volume(directory, 0)?;
+    pub(super) fn check_directory_writable(
+        &mut self,
+        directory: BorrowedFd<'_>,
+    ) -> Result<(), Errno> {
+        self.apply_log_dir_faults(directory, 0)?;
         match self.disk.faults[self.current].fails_writes {
             true => Err(Errno::IO),
             false => Ok(()),
@@ -143,15 +146,15 @@ impl Kernel {
     }
 
     /// Blocks the running process on disk I/O. Other processes keep running.
-    fn hold_up(&mut self, time: Time) {
+    fn block_on_disk(&mut self, time: Time) {
         if time > 0 {
             self.nodes[self.current].busy_until = self.monotonic() + time;
         }
     }
 
-    fn change_file(&mut self, file: BorrowedFd<'_>, position: u64, length: u64) {
-        let (node, number) = (self.current, self.count());
-        self.disk.changes(node, number, file, position, length);
+    fn record_file_change(&mut self, file: BorrowedFd<'_>, position: u64, length: u64) {
+        let (node, number) = (self.current, self.next_id());
+        self.disk.save_undo_record(node, number, file, position, length);
     }
 }
 
@@ -163,8 +166,8 @@ impl Kernel {
 
     /// Simulates a power failure. Returns the number of bytes lost.
     pub fn lose_unsynced(&mut self, node: NodeId) -> u64 {
-        let lost = self.disk.lose_contents(node, &mut self.random);
-        self.disk.names.lose(node, &mut self.random);
+        let lost = self.disk.lose_unsynced_writes(node, &mut self.random);
+        self.disk.names.apply_power_failure(node, &mut self.random);
         lost
     }
 }
@@ -174,7 +177,7 @@ impl Disk {
         Self {
             syncs: 0,
             writes: 0,
-            names: Names::default(),
+            names: UnsyncedDirectories::default(),
             volumes: BTreeMap::new(),
             triggers: vec![None; nodes],
             faults: vec![DiskFaults::default(); nodes],
@@ -190,17 +193,17 @@ impl Disk {
 
     /// The files that have grown since their last sync: the node, the path and the new bytes.
     pub fn unsynced_tails(&self) -> impl Iterator<Item = (NodeId, PathBuf, Vec<u8>)> {
-        self.unsynced.values().filter_map(|Unsynced { node, file, changes, .. }| {
+        self.unsynced.values().filter_map(|UnsyncedFile { node, file, changes, .. }| {
             let path = std::fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()?;
             let start = changes.iter().map(|it| it.length_before).min()?;
-            let mut tail = vec![0; identify(file.as_fd())?.length.checked_sub(start)? as usize];
+            let mut tail = vec![0; stat_of(file.as_fd())?.length.checked_sub(start)? as usize];
             pread(file, &mut tail[..], start).ok()?;
             Some((*node, path, tail))
         })
     }
 
     /// Saves the `length` bytes at `position` before a write, so that a power failure can undo it.
-    fn changes(
+    fn save_undo_record(
         &mut self,
         node: NodeId,
         number: u64,
@@ -208,33 +211,33 @@ impl Disk {
         position: u64,
         length: u64,
     ) {
-        let Some(stat) = regular(file) else { return };
+        let Some(stat) = regular_file_stat(file) else { return };
         self.writes += 1;
-        let unsynced = self.unsynced.entry(stat.id).or_insert_with(|| Unsynced {
+        let unsynced = self.unsynced.entry(stat.id).or_insert_with(|| UnsyncedFile {
             node,
             number,
-            file: open_again(file),
+            file: reopen(file),
             changes: Vec::new(),
         });
         let mut before = vec![0; stat.length.saturating_sub(position).min(length) as usize];
         if !before.is_empty() {
             pread(&unsynced.file, &mut before[..], position).expect("a file in memory");
         }
-        unsynced.changes.push(Change { position, before, length_before: stat.length });
+        unsynced.changes.push(UndoRecord { position, before, length_before: stat.length });
     }
 
     /// Discards a random suffix of each file's unsynced writes on `node`. Returns the bytes lost.
-    fn lose_contents(&mut self, node: NodeId, random: &mut Random) -> u64 {
+    fn lose_unsynced_writes(&mut self, node: NodeId, random: &mut Random) -> u64 {
         let files = self.unsynced.extract_if(.., |_, file| file.node == node);
-        let mut files: Vec<Unsynced> = files.map(|(_, file)| file).collect();
+        let mut files: Vec<UnsyncedFile> = files.map(|(_, file)| file).collect();
         files.sort_by_key(|it| it.number);
-        files.into_iter().map(|file| file.lose(random)).sum()
+        files.into_iter().map(|file| file.apply_power_failure(random)).sum()
     }
 }
 
-impl Unsynced {
+impl UnsyncedFile {
     /// Applies a power failure to this file. Returns the number of appended bytes that were lost.
-    fn lose(self, random: &mut Random) -> u64 {
+    fn apply_power_failure(self, random: &mut Random) -> u64 {
         let length = || rustix::fs::fstat(&self.file).expect("a file in memory").st_size as u64;
         let resize = |length| rustix::fs::ftruncate(&self.file, length).expect("a file in memory");
         let written = length();
@@ -261,7 +264,7 @@ pub(super) struct Stat {
     kind: FileType,
 }
 
-pub(super) fn identify(file: BorrowedFd<'_>) -> Option<Stat> {
+pub(super) fn stat_of(file: BorrowedFd<'_>) -> Option<Stat> {
     let stat = rustix::fs::fstat(file).ok()?;
     Some(Stat {
         id: (stat.st_dev, stat.st_ino),
@@ -272,13 +275,13 @@ pub(super) fn identify(file: BorrowedFd<'_>) -> Option<Stat> {
 
 /// The `stat` of a regular file. `None` for pipes, terminals and sockets, which are not on the
 /// disk.
-fn regular(file: BorrowedFd<'_>) -> Option<Stat> {
-    identify(file).filter(|it| it.kind == FileType::RegularFile)
+fn regular_file_stat(file: BorrowedFd<'_>) -> Option<Stat> {
+    stat_of(file).filter(|it| it.kind == FileType::RegularFile)
 }
 
 /// Reopens the file, because the program's descriptor may be write-only, and a duplicate would
 /// share its lock.
-fn open_again(file: BorrowedFd<'_>) -> OwnedFd {
+fn reopen(file: BorrowedFd<'_>) -> OwnedFd {
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
     let flags = OFlags::RDWR | OFlags::CLOEXEC;
     rustix::fs::open(path, flags, Mode::empty()).expect("a file that is open")

@@ -32,7 +32,7 @@ pub use self::names::DirectoryEntry;
 use self::network::Network;
 pub use self::random::Random;
 use self::sockets::Sockets;
-pub use self::volumes::{Activity, PowerCutTrigger, WORKING_DIRECTORY, used_bytes};
+pub use self::volumes::{DiskActivity, PowerCutTrigger, WORKING_DIRECTORY, used_bytes};
 
 /// Nanoseconds of the simulated monotonic clock.
 pub type Time = u64;
@@ -51,7 +51,7 @@ pub struct Kernel {
     pub random: Random,
     /// The node whose process is running, or ran most recently.
     pub current: NodeId,
-    pub running: Running,
+    pub running: ExecutionContext,
     pub nodes: Vec<Node>,
     pub network: Network,
     pub disk: Disk,
@@ -69,7 +69,7 @@ pub struct Kernel {
 
 /// The kind of code that is currently running, which determines how its system calls are handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Running {
+pub enum ExecutionContext {
     /// The test harness is running, not a simulated process. Its file operations are durable and
     /// never fail.
     History,
@@ -107,7 +107,7 @@ impl Kernel {
             now: START,
             random: Random::new(seed),
             current: 0,
-            running: Running::History,
+            running: ExecutionContext::History,
             nodes: (0..nodes).map(|_| Node::default()).collect(),
             network: Network::default(),
             disk: Disk::new(nodes),
@@ -124,8 +124,8 @@ impl Kernel {
     /// an execution. A slow disk advances only the clock of the process that waits for it.
     pub fn monotonic(&self) -> Time {
         match self.running {
-            Running::Process => self.now.max(self.nodes[self.current].busy_until),
-            Running::History | Running::Remains => self.now,
+            ExecutionContext::Process => self.now.max(self.nodes[self.current].busy_until),
+            ExecutionContext::History | ExecutionContext::Remains => self.now,
         }
     }
 
@@ -135,13 +135,13 @@ impl Kernel {
     }
 
     /// The wall clock of the current node, since 1970.
-    pub fn wall(&self) -> Time {
+    pub fn wall_clock(&self) -> Time {
         (self.elapsed() + WALL_AT_START).wrapping_add_signed(self.nodes[self.current].wall_ahead)
     }
 
     /// Counts a clock read. Once a process has read the clock many times without yielding, each
     /// further read advances time slightly, so that a busy-wait loop terminates.
-    pub fn clock_is_read(&mut self) {
+    pub fn count_clock_read(&mut self) {
         self.clock_reads += 1;
         if self.clock_reads > CLOCK_READS_PER_TURN {
             self.now += 1_000;
@@ -158,17 +158,17 @@ impl Kernel {
 
     /// Frees the deleted files that were kept so that a power failure could restore them. Called at
     /// the end of a simulation run.
-    pub fn forget_removed(&mut self) {
+    pub fn free_removed_files(&mut self) {
         self.disk.names.clear();
     }
 
-    fn note(&mut self, values: &[u64]) {
+    fn add_to_trace_hash(&mut self, values: &[u64]) {
         for value in values {
             self.trace = (self.trace ^ value).wrapping_mul(0x0000_0100_0000_01b3).rotate_left(23);
         }
     }
 
-    fn count(&mut self) -> u64 {
+    fn next_id(&mut self) -> u64 {
         self.counter += 1;
         self.counter
     }

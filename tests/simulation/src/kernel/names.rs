@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use libc::c_int;
 use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, openat, renameat, statat, unlinkat};
 
-use super::disk::{FileId, identify};
+use super::disk::{FileId, stat_of};
 use super::{Errno, Kernel, NodeId, Random};
 
 /// The maximum number of unsynced changes per directory. Beyond this limit the oldest changes
@@ -20,26 +20,25 @@ use super::{Errno, Kernel, NodeId, Random};
 const CHANGES_MAX: usize = 1000;
 
 #[derive(Default)]
-pub(super) struct Names {
-    directories: BTreeMap<FileId, Directory>,
+pub(super) struct UnsyncedDirectories {
+    directories: BTreeMap<FileId, UnsyncedDirectory>,
     /// The directory that holds removed files for as long as a simulated power failure can restore
     /// them.
     trash: Option<PathBuf>,
     counter: u64,
 }
 
-/// A directory with changes that are not durable.
-struct Directory {
+struct UnsyncedDirectory {
     node: NodeId,
     /// A sequence number that orders directories by their first change. Inode numbers would differ
     /// between runs.
     number: u64,
     descriptor: OwnedFd,
     /// The directory's unsynced changes, oldest first.
-    changes: VecDeque<Change>,
+    changes: VecDeque<DirectoryChange>,
 }
 
-enum Change {
+enum DirectoryChange {
     Made(OsString),
     Removed(OsString, TrashPath),
     Renamed { from: OsString, to: OsString, replaced: Option<TrashPath> },
@@ -78,7 +77,7 @@ impl Kernel {
         flags: OFlags,
         mode: Mode,
     ) -> Result<c_int, Errno> {
-        self.change_names(place.directory.as_fd())?;
+        self.check_directory_writable(place.directory.as_fd())?;
         let is_new = place.kind().is_err();
         if !is_new && flags.contains(OFlags::TRUNC) {
             let flags = OFlags::RDWR | OFlags::CLOEXEC;
@@ -87,89 +86,89 @@ impl Kernel {
         }
         let opened = openat(&place.directory, &place.name, flags, mode)?;
         if is_new {
-            self.name_changed(place.directory, Change::Made(place.name));
+            self.record_directory_change(place.directory, DirectoryChange::Made(place.name));
         }
         Ok(opened.into_raw_fd())
     }
 
     pub fn make_directory(&mut self, place: DirectoryEntry, mode: Mode) -> Result<(), Errno> {
-        self.change_names(place.directory.as_fd())?;
+        self.check_directory_writable(place.directory.as_fd())?;
         rustix::fs::mkdirat(&place.directory, &place.name, mode)?;
-        self.name_changed(place.directory, Change::Made(place.name));
+        self.record_directory_change(place.directory, DirectoryChange::Made(place.name));
         Ok(())
     }
 
     /// Removes a file, or an empty directory.
     pub fn remove(&mut self, place: DirectoryEntry, directory: bool) -> Result<(), Errno> {
-        self.change_names(place.directory.as_fd())?;
+        self.check_directory_writable(place.directory.as_fd())?;
         match (directory, place.kind()? == FileType::Directory) {
             (true, false) => return Err(Errno::NOTDIR),
             (false, true) => return Err(Errno::ISDIR),
             (true, true) if !is_empty(&place) => return Err(Errno::NOTEMPTY),
             _ => {}
         }
-        let kept = self.disk.names.keep(&place)?;
-        self.name_changed(place.directory, Change::Removed(place.name, kept));
+        let kept = self.disk.names.move_to_trash(&place)?;
+        self.record_directory_change(place.directory, DirectoryChange::Removed(place.name, kept));
         Ok(())
     }
 
     /// Renames within a directory. A rename across directories fails like one across file systems,
     /// because its outcome after a power failure is not simulated.
     pub fn rename(&mut self, from: DirectoryEntry, to: DirectoryEntry) -> Result<(), Errno> {
-        self.change_names(from.directory.as_fd())?;
-        let id = |place: &DirectoryEntry| identify(place.directory.as_fd()).map(|it| it.id);
+        self.check_directory_writable(from.directory.as_fd())?;
+        let id = |place: &DirectoryEntry| stat_of(place.directory.as_fd()).map(|it| it.id);
         if id(&from) != id(&to) {
             return Err(Errno::XDEV);
         }
         from.kind()?;
         let replaces = to.kind().is_ok_and(|kind| kind != FileType::Directory);
-        let replaced = replaces.then(|| self.disk.names.keep(&to)).transpose()?;
+        let replaced = replaces.then(|| self.disk.names.move_to_trash(&to)).transpose()?;
         renameat(&from.directory, &from.name, &to.directory, &to.name)?;
-        let change = Change::Renamed { from: from.name, to: to.name, replaced };
-        self.name_changed(from.directory, change);
+        let change = DirectoryChange::Renamed { from: from.name, to: to.name, replaced };
+        self.record_directory_change(from.directory, change);
         Ok(())
     }
 
-    fn name_changed(&mut self, descriptor: OwnedFd, change: Change) {
-        if let Change::Made(name) = &change {
-            self.created(&name.to_string_lossy());
+    fn record_directory_change(&mut self, descriptor: OwnedFd, change: DirectoryChange) {
+        if let DirectoryChange::Made(name) = &change {
+            self.on_file_created(&name.to_string_lossy());
         }
-        let (node, number) = (self.current, self.count());
-        let Some(stat) = identify(descriptor.as_fd()) else { return };
-        let new = || Directory { node, number, descriptor, changes: VecDeque::new() };
+        let (node, number) = (self.current, self.next_id());
+        let Some(stat) = stat_of(descriptor.as_fd()) else { return };
+        let new = || UnsyncedDirectory { node, number, descriptor, changes: VecDeque::new() };
         let changes = &mut self.disk.names.directories.entry(stat.id).or_insert_with(new).changes;
         changes.push_back(change);
         if changes.len() > CHANGES_MAX {
-            changes.pop_front().into_iter().for_each(Change::last);
+            changes.pop_front().into_iter().for_each(DirectoryChange::make_durable);
         }
     }
 }
 
-impl Names {
+impl UnsyncedDirectories {
     /// Marks the changes of a directory as durable.
-    pub(super) fn synced(&mut self, directory: FileId) {
+    pub(super) fn mark_synced(&mut self, directory: FileId) {
         let changes = self.directories.remove(&directory).map(|it| it.changes);
-        changes.into_iter().flatten().for_each(Change::last);
+        changes.into_iter().flatten().for_each(DirectoryChange::make_durable);
     }
 
     /// Simulates a power failure on `node`: undoes a random suffix of each directory's unsynced
     /// changes.
-    pub(super) fn lose(&mut self, node: NodeId, random: &mut Random) {
+    pub(super) fn apply_power_failure(&mut self, node: NodeId, random: &mut Random) {
         let directories = self.directories.extract_if(.., |_, it| it.node == node);
-        let mut directories: Vec<Directory> = directories.map(|(_, it)| it).collect();
+        let mut directories: Vec<UnsyncedDirectory> = directories.map(|(_, it)| it).collect();
         directories.sort_by_key(|it| it.number);
-        for Directory { descriptor, mut changes, .. } in directories {
+        for UnsyncedDirectory { descriptor, mut changes, .. } in directories {
             let kept =
                 if random.below(2) == 0 { 0 } else { random.below(changes.len() as u64 + 1) };
             for change in changes.drain(kept as usize..).rev() {
-                change.take_back(&descriptor);
+                change.undo(&descriptor);
             }
-            changes.into_iter().for_each(Change::last);
+            changes.into_iter().for_each(DirectoryChange::make_durable);
         }
     }
 
     /// Moves a removed file to a holding directory, from which a power failure can restore it.
-    fn keep(&mut self, place: &DirectoryEntry) -> Result<TrashPath, Errno> {
+    fn move_to_trash(&mut self, place: &DirectoryEntry) -> Result<TrashPath, Errno> {
         self.counter += 1;
         let name = self.counter.to_string();
         let kept = self.trash().join(name);
@@ -196,12 +195,12 @@ impl Names {
     }
 }
 
-impl Change {
+impl DirectoryChange {
     /// Undoes a change. Errors are ignored: they mean that the directory and its contents are
     /// already gone.
-    fn take_back(self, directory: &OwnedFd) {
+    fn undo(self, directory: &OwnedFd) {
         match self {
-            Self::Made(name) => remove_whole(directory, &name),
+            Self::Made(name) => remove_recursively(directory, &name),
             Self::Removed(name, kept) => drop(renameat(CWD, &kept, directory, &name)),
             Self::Renamed { from, to, replaced } => {
                 renameat(directory, &to, directory, &from).ok();
@@ -214,14 +213,14 @@ impl Change {
 
     /// Makes this directory change durable. If it removed a file, a power failure can no longer
     /// restore that file.
-    fn last(self) {
+    fn make_durable(self) {
         if let Self::Removed(_, kept) | Self::Renamed { replaced: Some(kept), .. } = self {
-            remove_whole(CWD, kept.as_os_str());
+            remove_recursively(CWD, kept.as_os_str());
         }
     }
 }
 
-fn remove_whole(directory: impl AsFd, name: &OsStr) {
+fn remove_recursively(directory: impl AsFd, name: &OsStr) {
     let directory = directory.as_fd();
     if unlinkat(directory, name, AtFlags::empty()) == Err(Errno::ISDIR) {
         std::fs::remove_dir_all(path_of(directory, name)).ok();

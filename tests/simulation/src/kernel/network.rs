@@ -33,13 +33,13 @@ pub struct Network {
 pub(super) struct Packet {
     from: NodeId,
     to: NodeId,
-    content: Content,
+    content: Payload,
     /// How many times the packet was retransmitted to a powered-off machine.
     tries: u32,
 }
 
 #[derive(Debug)]
-pub(super) enum Content {
+pub(super) enum Payload {
     Connect { by: SocketId, port: u16, address: SocketAddrV4 },
     Connected { socket: SocketId, peer: SocketId },
     Refused { socket: SocketId },
@@ -66,7 +66,7 @@ impl Default for Network {
 impl Network {
     /// Drops the packets from a powered-off node that a network partition blocks or will block,
     /// because the node cannot retransmit them.
-    pub fn forget_held(&mut self, node: NodeId) {
+    pub fn drop_held_packets(&mut self, node: NodeId) {
         self.held.retain(|packet| packet.from != node);
         let cuts = &self.cuts;
         self.under_way
@@ -85,7 +85,7 @@ impl Kernel {
         from: NodeId,
         to: NodeId,
         after: Time,
-        content: Content,
+        content: Payload,
     ) -> Time {
         if self.nodes[from].off {
             return after;
@@ -96,7 +96,7 @@ impl Kernel {
             latency += self.random.between((200 * MILLISECOND, 800 * MILLISECOND));
         }
         let time = (self.monotonic() + latency).max(after);
-        let number = self.count();
+        let number = self.next_id();
         let packet = Packet { from, to, content, tries: 0 };
         self.network.under_way.insert((time, number), packet);
         time
@@ -127,7 +127,7 @@ impl Kernel {
             // After its restart, the destination responds with a reset. Dropping the packet would
             // leave the sender waiting forever.
             let again = self.now + ((200 * MILLISECOND) << packet.tries.min(9));
-            let number = self.count();
+            let number = self.next_id();
             let packet = Packet { tries: packet.tries + 1, ..packet };
             self.network.under_way.insert((again, number), packet);
             return;
@@ -135,21 +135,21 @@ impl Kernel {
         let Packet { from, to, content, .. } = packet;
         self.delivered += 1;
         let (kind, detail) = match &content {
-            Content::Connect { port, .. } => (1, u64::from(*port)),
-            Content::Connected { .. } => (2, 0),
-            Content::Refused { .. } => (3, 0),
-            Content::Data { bytes, .. } => (4, digest(bytes)),
-            Content::End { .. } => (5, 0),
-            Content::Reset { .. } => (6, 0),
+            Payload::Connect { port, .. } => (1, u64::from(*port)),
+            Payload::Connected { .. } => (2, 0),
+            Payload::Refused { .. } => (3, 0),
+            Payload::Data { bytes, .. } => (4, digest(bytes)),
+            Payload::End { .. } => (5, 0),
+            Payload::Reset { .. } => (6, 0),
         };
-        self.note(&[self.now, from as u64, to as u64, kind, detail]);
+        self.add_to_trace_hash(&[self.now, from as u64, to as u64, kind, detail]);
         if self.network.shows_packets {
             let text = format!("{content:?}");
             let (time, text) = (self.elapsed() / 1000, text.get(..90).unwrap_or(&text));
             let (seconds, microseconds) = (time / 1_000_000, time % 1_000_000);
             eprintln!("{seconds:>4}.{microseconds:06} {} -> {} {text}", from + 1, to + 1);
         }
-        self.arrived(from, to, content);
+        self.handle_packet(from, to, content);
     }
 }
 

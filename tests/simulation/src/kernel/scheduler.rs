@@ -11,16 +11,16 @@ use std::task::Waker;
 
 use libc::c_int;
 
-use super::{Kernel, MILLISECOND, NodeId, Running, Time};
+use super::{ExecutionContext, Kernel, MILLISECOND, NodeId, Time};
 
 impl Kernel {
     /// Whether a node still waits for its slow disk.
-    pub fn is_busy(&self, node: NodeId) -> bool {
+    pub fn is_blocked_on_disk(&self, node: NodeId) -> bool {
         self.nodes[node].alive && self.nodes[node].busy_until > self.now
     }
 
     /// The process that runs next, or `None` if all are blocked.
-    pub fn next_turn(&mut self) -> Option<NodeId> {
+    pub fn next_runnable(&mut self) -> Option<NodeId> {
         let count = (0..self.nodes.len()).filter(|node| self.is_ready(*node)).count() as u64;
         let turn = if count > 1 { self.random.below(count) } else { 0 };
         (0..self.nodes.len()).filter(|node| self.is_ready(*node)).nth(turn as usize)
@@ -53,25 +53,25 @@ impl Kernel {
         true
     }
 
-    pub fn begin_turn(&mut self, node: NodeId) {
-        (self.current, self.running, self.clock_reads) = (node, Running::Process, 0);
+    pub fn begin_time_slice(&mut self, node: NodeId) {
+        (self.current, self.running, self.clock_reads) = (node, ExecutionContext::Process, 0);
         let node = &mut self.nodes[node];
         (node.runnable, node.idle) = (false, false);
     }
 
-    pub fn end_turn(&mut self) {
-        self.running = Running::History;
+    pub fn end_time_slice(&mut self) {
+        self.running = ExecutionContext::History;
         // Clear `idle`, so that a write to the process's eventfd makes it runnable again.
         self.nodes[self.current].idle = false;
     }
 
     /// Registers the eventfd that wakes the current node's runtime.
-    pub fn watch_alarm(&mut self, descriptor: c_int) {
+    pub fn register_wakeup_eventfd(&mut self, descriptor: c_int) {
         self.alarms.insert(descriptor, self.current);
     }
 
     /// Handles a write to a runtime's eventfd. Returns false for any other descriptor.
-    pub fn ring(&mut self, descriptor: c_int) -> bool {
+    pub fn handle_eventfd_write(&mut self, descriptor: c_int) -> bool {
         let Some(node) = self.alarms.get(&descriptor) else { return false };
         let node = &mut self.nodes[*node];
         // Make the process runnable unless it is marked `idle`. In that state, the eventfd write
@@ -82,7 +82,7 @@ impl Kernel {
 
     /// Returns the events for the current node's `epoll_wait`. `Err` means that the process blocks,
     /// and the caller must wake the scheduler.
-    pub fn wait(
+    pub fn poll_events(
         &mut self,
         max: usize,
         timeout_ms: c_int,
@@ -93,7 +93,7 @@ impl Kernel {
             // The process is blocked on a slow disk. Suspend it until global time catches up with
             // its clock, so that its timers do not fire before the packets that arrive meanwhile.
             (node.idle, node.runnable, node.wake_at) = (true, true, Some(node.busy_until));
-            self.running = Running::History;
+            self.running = ExecutionContext::History;
             return Err(node.scheduler.clone());
         }
         let rung = std::mem::take(&mut node.runnable);

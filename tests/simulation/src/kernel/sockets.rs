@@ -10,7 +10,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use libc::{EPOLLERR, EPOLLHUP, EPOLLIN, EPOLLOUT, EPOLLRDHUP, c_int};
 
 use super::delays::{Request, api_key};
-use super::network::Content;
+use super::network::Payload;
 use super::{Errno, Kernel, NodeId, Time, address_of, node_at};
 
 /// The maximum bytes in flight or unread in one direction of a connection.
@@ -56,7 +56,7 @@ impl Kernel {
     }
 
     pub fn open_socket(&mut self, descriptor: c_int) {
-        let (id, node) = (self.count(), self.current);
+        let (id, node) = (self.next_id(), self.current);
         let socket = Socket::new(node, SocketAddrV4::new(address_of(node), 0));
         self.sockets.open.insert(id, socket);
         self.sockets.by_descriptor.insert(descriptor, id);
@@ -64,7 +64,7 @@ impl Kernel {
 
     pub fn bind(&mut self, descriptor: c_int, address: SocketAddrV4) -> Result<(), Errno> {
         let port = match address.port() {
-            0 => 40_000 + (self.count() % 20_000) as u16,
+            0 => 40_000 + (self.next_id() % 20_000) as u16,
             port => port,
         };
         if self.sockets.listeners.contains_key(&(self.current, port)) {
@@ -92,7 +92,7 @@ impl Kernel {
     }
 
     pub fn connect(&mut self, descriptor: c_int, to: SocketAddrV4) -> Result<(), Errno> {
-        let port = 20_000 + (self.count() % 20_000) as u16;
+        let port = 20_000 + (self.next_id() % 20_000) as u16;
         let node = node_at(*to.ip()).unwrap_or(self.current);
         let node = self.network.redirects.get(&(self.current, node)).copied().unwrap_or(node);
         if node >= self.nodes.len() {
@@ -102,12 +102,14 @@ impl Kernel {
         socket.local.set_port(port);
         (socket.remote, socket.remote_node) = (to, node);
         let address = socket.local;
-        self.send_from(id, Content::Connect { by: id, port: to.port(), address });
+        self.send_from(id, Payload::Connect { by: id, port: to.port(), address });
         Err(Errno::INPROGRESS)
     }
 
-    /// The addresses of both ends.
-    pub fn names(&mut self, descriptor: c_int) -> Result<(SocketAddrV4, SocketAddrV4), Errno> {
+    pub fn local_and_peer_addresses(
+        &mut self,
+        descriptor: c_int,
+    ) -> Result<(SocketAddrV4, SocketAddrV4), Errno> {
         self.socket(descriptor).map(|(_, socket)| (socket.local, socket.remote))
     }
 
@@ -131,7 +133,7 @@ impl Kernel {
         socket.api_key = api_key(bytes).or(socket.api_key);
         self.apply_delays(id, peer);
         let bytes = bytes[..count].to_vec();
-        self.send_from(id, Content::Data { socket: peer, sender: id, bytes });
+        self.send_from(id, Payload::Data { socket: peer, sender: id, bytes });
         Ok(count)
     }
 
@@ -156,7 +158,7 @@ impl Kernel {
         if let Some((peer, sender)) = sender {
             sender.unread = sender.unread.saturating_sub(count);
             if std::mem::take(&mut sender.wants_room) {
-                self.raise(peer, EPOLLOUT);
+                self.push_epoll_event(peer, EPOLLOUT);
             }
         }
         Ok(count)
@@ -166,7 +168,7 @@ impl Kernel {
         let (id, socket) = self.socket(descriptor)?;
         if let (false, Some(peer)) = (socket.closed_for_writing, socket.peer) {
             socket.closed_for_writing = true;
-            self.send_from(id, Content::End { socket: peer });
+            self.send_from(id, Payload::End { socket: peer });
         }
         Ok(())
     }
@@ -183,7 +185,7 @@ impl Kernel {
     ///
     /// Existing readiness is reported immediately, as by real epoll. A registration belongs to the
     /// node, not to the epoll descriptor, because mio duplicates that descriptor.
-    pub fn watch(&mut self, descriptor: c_int, token: Option<u64>) -> Result<(), Errno> {
+    pub fn set_epoll_token(&mut self, descriptor: c_int, token: Option<u64>) -> Result<(), Errno> {
         let (id, socket) = self.socket(descriptor)?;
         let (node, before) = (socket.node, std::mem::replace(&mut socket.token, token));
         if token.is_none() {
@@ -201,7 +203,7 @@ impl Kernel {
             flags |= EPOLLIN | EPOLLRDHUP;
         }
         if token.is_some() && flags != 0 {
-            self.raise(id, flags);
+            self.push_epoll_event(id, flags);
         }
         Ok(())
     }
@@ -222,8 +224,8 @@ impl Kernel {
         let socket = &self.sockets.open[&id];
         if let Some(peer) = socket.peer.filter(|_| socket.error.is_none()) {
             match (socket.inbox.is_empty(), socket.closed_for_writing) {
-                (false, _) => self.send_from(id, Content::Reset { socket: peer }),
-                (true, false) => self.send_from(id, Content::End { socket: peer }),
+                (false, _) => self.send_from(id, Payload::Reset { socket: peer }),
+                (true, false) => self.send_from(id, Payload::End { socket: peer }),
                 (true, true) => {}
             }
         }
@@ -243,13 +245,14 @@ impl Kernel {
             };
             let request = Request { api_key, server: remote_node, port: remote.port() };
             let socket = self.sockets.open.get_mut(&id).expect("it is open");
-            if let Some(until) = delay.hold(&request, socket.last_arrival.max(self.now)) {
+            if let Some(until) = delay.delayed_arrival(&request, socket.last_arrival.max(self.now))
+            {
                 socket.last_arrival = until;
             }
         }
     }
 
-    fn send_from(&mut self, id: SocketId, content: Content) {
+    fn send_from(&mut self, id: SocketId, content: Payload) {
         let Socket { node, remote_node, last_arrival, .. } = self.sockets.open[&id];
         let arrival = self.send_packet(node, remote_node, last_arrival, content);
         self.sockets.open.get_mut(&id).expect("it was there").last_arrival = arrival;
@@ -258,58 +261,58 @@ impl Kernel {
 
 /// The handling of incoming packets.
 impl Kernel {
-    pub(super) fn arrived(&mut self, from: NodeId, to: NodeId, content: Content) {
+    pub(super) fn handle_packet(&mut self, from: NodeId, to: NodeId, content: Payload) {
         match content {
-            Content::Connect { by, port, address } => {
+            Payload::Connect { by, port, address } => {
                 let Some(listener) = self.sockets.listeners.get(&(to, port)).copied() else {
-                    self.send_packet(to, from, 0, Content::Refused { socket: by });
+                    self.send_packet(to, from, 0, Payload::Refused { socket: by });
                     return;
                 };
-                let id = self.count();
+                let id = self.next_id();
                 let mut socket = Socket::new(to, SocketAddrV4::new(address_of(to), port));
                 (socket.remote, socket.remote_node) = (address, from);
                 (socket.peer, socket.connected) = (Some(by), true);
-                let connected = Content::Connected { socket: by, peer: id };
+                let connected = Payload::Connected { socket: by, peer: id };
                 socket.last_arrival = self.send_packet(to, from, 0, connected);
                 self.sockets.open.insert(id, socket);
                 let backlog =
                     self.sockets.open.get_mut(&listener).and_then(|it| it.backlog.as_mut());
                 backlog.expect("it listens").push_back(id);
-                self.raise(listener, EPOLLIN);
+                self.push_epoll_event(listener, EPOLLIN);
             }
-            Content::Connected { socket, peer } => match self.sockets.open.get_mut(&socket) {
+            Payload::Connected { socket, peer } => match self.sockets.open.get_mut(&socket) {
                 Some(it) => {
                     (it.connected, it.peer) = (true, Some(peer));
-                    self.raise(socket, EPOLLOUT);
+                    self.push_epoll_event(socket, EPOLLOUT);
                 }
-                None => drop(self.send_packet(to, from, 0, Content::Reset { socket: peer })),
+                None => drop(self.send_packet(to, from, 0, Payload::Reset { socket: peer })),
             },
-            Content::Refused { socket } => self.fail(socket, Errno::CONNREFUSED),
-            Content::Data { socket, sender, bytes } => match self.sockets.open.get_mut(&socket) {
+            Payload::Refused { socket } => self.fail(socket, Errno::CONNREFUSED),
+            Payload::Data { socket, sender, bytes } => match self.sockets.open.get_mut(&socket) {
                 Some(it) => {
                     it.inbox.extend(bytes);
-                    self.raise(socket, EPOLLIN);
+                    self.push_epoll_event(socket, EPOLLIN);
                 }
-                None => drop(self.send_packet(to, from, 0, Content::Reset { socket: sender })),
+                None => drop(self.send_packet(to, from, 0, Payload::Reset { socket: sender })),
             },
-            Content::End { socket } => {
+            Payload::End { socket } => {
                 if let Some(it) = self.sockets.open.get_mut(&socket) {
                     it.ended = true;
-                    self.raise(socket, EPOLLIN | EPOLLRDHUP);
+                    self.push_epoll_event(socket, EPOLLIN | EPOLLRDHUP);
                 }
             }
-            Content::Reset { socket } => self.fail(socket, Errno::CONNRESET),
+            Payload::Reset { socket } => self.fail(socket, Errno::CONNRESET),
         }
     }
 
     fn fail(&mut self, socket: SocketId, error: Errno) {
         if let Some(it) = self.sockets.open.get_mut(&socket) {
             (it.error, it.ended) = (Some(error), true);
-            self.raise(socket, EPOLLIN | EPOLLOUT | EPOLLERR | EPOLLHUP);
+            self.push_epoll_event(socket, EPOLLIN | EPOLLOUT | EPOLLERR | EPOLLHUP);
         }
     }
 
-    fn raise(&mut self, socket: SocketId, flags: c_int) {
+    fn push_epoll_event(&mut self, socket: SocketId, flags: c_int) {
         let it = &self.sockets.open[&socket];
         if let Some(token) = it.token {
             let node = &mut self.nodes[it.node];

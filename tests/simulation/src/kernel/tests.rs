@@ -22,10 +22,9 @@ use crate::world::World;
 
 const PORT: u16 = 9092;
 
-/// A temporary directory for one test.
-struct Folder(PathBuf);
+struct TestDirectory(PathBuf);
 
-impl Folder {
+impl TestDirectory {
     fn new(name: &str) -> Self {
         let path = format!("/dev/shm/janus-sim/test-{}-{name}", std::process::id());
         fs::create_dir_all(&path).unwrap();
@@ -33,7 +32,7 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for TestDirectory {
     fn drop(&mut self) {
         fs::remove_dir_all(&self.0).ok();
     }
@@ -81,7 +80,7 @@ fn sync_directory(path: &Path) {
 }
 
 #[test]
-fn a_sleep_takes_no_time_outside() {
+fn a_sleep_advances_only_simulated_time() {
     let mut world = World::new(1, 1);
     let slept = run(&mut world, 0, async {
         let started = Instant::now();
@@ -93,7 +92,7 @@ fn a_sleep_takes_no_time_outside() {
 }
 
 #[test]
-fn a_connection_is_refused_where_nobody_listens() {
+fn a_connection_is_refused_without_a_listener() {
     let mut world = World::new(1, 2);
     let error = run(&mut world, 0, async { connect(1).await.unwrap_err() });
     assert_eq!(error.kind(), ErrorKind::ConnectionRefused);
@@ -146,7 +145,7 @@ fn a_killed_process_resets_connections_with_unread_bytes() {
 }
 
 #[test]
-fn a_full_connection_waits_for_its_reader() {
+fn a_full_socket_buffer_blocks_the_writer() {
     let mut world = World::new(1, 2);
     let (written, reads) = (Rc::new(Cell::new(0)), Rc::new(tokio::sync::Notify::new()));
     let (progress, may_read) = (written.clone(), reads.clone());
@@ -170,7 +169,7 @@ fn a_full_connection_waits_for_its_reader() {
 }
 
 #[test]
-fn a_cut_holds_one_direction_until_it_heals() {
+fn a_one_way_partition_holds_packets_until_it_heals() {
     let mut world = World::new(1, 2);
     let heard = Rc::new(RefCell::new([String::new(), String::new()]));
     for (node, word) in [(1, "b"), (0, "a")] {
@@ -193,7 +192,7 @@ fn a_cut_holds_one_direction_until_it_heals() {
     }
     run_for(&mut world, 1500 * MILLISECOND);
     assert_eq!(*heard.borrow(), ["b0 b1 ", "a0 a1 "]);
-    world.cut(0, 1);
+    world.partition_link(0, 1);
     run_for(&mut world, 2 * SECOND);
     assert_eq!(*heard.borrow(), ["b0 b1 b2 b3 ", "a0 a1 "]);
     world.heal();
@@ -202,7 +201,7 @@ fn a_cut_holds_one_direction_until_it_heals() {
 }
 
 #[test]
-fn nothing_is_missing_within_what_arrives_of_a_machine_that_lost_its_power() {
+fn a_power_cut_of_the_sender_leaves_no_gap_in_the_received_bytes() {
     for seed in 1..20 {
         let mut world = World::new(seed, 2);
         let heard = Rc::new(RefCell::new(Vec::new()));
@@ -222,7 +221,7 @@ fn nothing_is_missing_within_what_arrives_of_a_machine_that_lost_its_power() {
             }
         });
         run_for(&mut world, 20 * MILLISECOND);
-        world.cut(0, 1);
+        world.partition_link(0, 1);
         run_for(&mut world, 20 * MILLISECOND);
         // Cut the sender's power while its last packet may still be in flight on the partitioned
         // link.
@@ -238,7 +237,7 @@ fn nothing_is_missing_within_what_arrives_of_a_machine_that_lost_its_power() {
 #[test]
 fn a_lost_packet_comes_late_and_in_order() {
     let mut world = World::new(1, 2);
-    world.lose_packets(500);
+    world.set_packet_loss(500);
     world.start(1, async {
         let mut stream = accept(1).await;
         for number in 0..100 {
@@ -256,7 +255,7 @@ fn a_lost_packet_comes_late_and_in_order() {
 }
 
 #[test]
-fn a_frozen_process_goes_on_where_it_stopped() {
+fn a_frozen_process_resumes_where_it_stopped() {
     let mut world = World::new(1, 1);
     let ticks = Rc::new(Cell::new(0));
     let counted = ticks.clone();
@@ -295,8 +294,8 @@ fn a_wall_clock_jumps_and_the_monotonic_one_does_not() {
 }
 
 #[test]
-fn a_kill_keeps_what_was_written_and_a_power_cut_what_was_synced() {
-    let folder = Folder::new("contents");
+fn a_kill_keeps_written_data_and_a_power_cut_keeps_synced_data() {
+    let folder = TestDirectory::new("contents");
     let path = folder.0.join("file");
     let mut reached = BTreeSet::new();
     for seed in 0..50 {
@@ -333,7 +332,7 @@ fn destructors_of_a_killed_process_leave_no_trace() {
             assert!(fs::remove_file(self.0.join("old")).is_err());
         }
     }
-    let folder = Folder::new("destructors");
+    let folder = TestDirectory::new("destructors");
     fs::write(folder.0.join("old"), "kept").unwrap();
     let mut world = World::new(1, 1);
     let guard = WriteOnDrop(folder.0.clone());
@@ -348,8 +347,8 @@ fn destructors_of_a_killed_process_leave_no_trace() {
 
 /// Covers every intermediate directory state that a power failure can leave.
 #[test]
-fn names_are_durable_once_their_directory_was_synced() {
-    let folder = Folder::new("names");
+fn directory_entries_are_durable_once_the_directory_is_synced() {
+    let folder = TestDirectory::new("names");
     let mut reached = BTreeSet::new();
     for seed in 0..60 {
         fs::remove_dir_all(&folder.0).unwrap();
@@ -393,8 +392,8 @@ fn names_are_durable_once_their_directory_was_synced() {
 }
 
 #[test]
-fn a_disk_is_full_or_fails_until_the_history_mends_it() {
-    let folder = Folder::new("faults");
+fn a_disk_stays_full_or_failed_until_the_fault_is_cleared() {
+    let folder = TestDirectory::new("faults");
     let path = folder.0.join("file");
     let mut world = World::new(1, 1);
     let write = |world: &mut World, faults| {
@@ -418,7 +417,7 @@ fn a_disk_is_full_or_fails_until_the_history_mends_it() {
     let unsafe_disk = DiskFaults { fails_syncs: true, ..DiskFaults::default() };
     assert_eq!(write(&mut world, unsafe_disk).unwrap_err().1, Some(libc::EIO));
     assert_eq!(write(&mut world, DiskFaults::default()), Ok(()));
-    world.damage(&path, 2..4).unwrap();
+    world.corrupt_bytes(&path, 2..4).unwrap();
     let bytes = fs::read(&path).unwrap();
     assert_eq!(
         (&bytes[..2], &bytes[2..4], &bytes[4..]),
@@ -429,8 +428,8 @@ fn a_disk_is_full_or_fails_until_the_history_mends_it() {
 /// A slow disk blocks only the process that writes to it. Afterwards, that process handles the
 /// input that arrived meanwhile before its timers fire.
 #[test]
-fn a_slow_disk_holds_up_its_own_process_only() {
-    let folder = Folder::new("slow");
+fn a_slow_disk_blocks_only_its_own_process() {
+    let folder = TestDirectory::new("slow");
     let mut world = World::new(1, 2);
     let ticks = Rc::new(Cell::new(0));
     let counted = ticks.clone();
@@ -461,7 +460,7 @@ fn a_slow_disk_holds_up_its_own_process_only() {
 }
 
 #[test]
-fn a_seed_always_makes_the_same_history() {
+fn the_same_seed_produces_the_same_trace() {
     let trace = |seed| {
         let play = move || {
             let mut world = World::new(seed, 3);

@@ -13,7 +13,7 @@ const AMPLE: DiskSpace = DiskSpace { total_bytes: 1 << 40, free_bytes: 1 << 39 }
 
 /// The disk faults of one log directory.
 #[derive(Default)]
-pub struct Volume {
+pub struct LogDirFaults {
     /// The capacity in bytes. Deleting files frees space.
     pub size: Option<u64>,
     /// Whether the log directory has ever had a capacity limit or has failed.
@@ -26,25 +26,25 @@ pub struct Volume {
 
 /// A broker task that consists of several disk operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Activity {
+pub enum DiskActivity {
     Roll,
     /// Log compaction, or rewriting a segment to repair it.
     Compaction,
     Move,
 }
 
-/// A pending power cut that fires after a broker starts an [`Activity`], such as a segment roll.
+/// A pending power cut that fires after a broker starts an [`DiskActivity`], such as a segment roll.
 #[derive(Clone, Copy)]
 pub struct PowerCutTrigger {
     /// The broker activity to wait for. `None` once it has started.
-    pub activity: Option<Activity>,
+    pub activity: Option<DiskActivity>,
     /// How many disk operations succeed after the activity starts.
     pub changes: u32,
 }
 
 impl Kernel {
     /// The fault state of a log directory, whose path is relative to the working directory.
-    pub fn volume(&mut self, directory: &Path) -> &mut Volume {
+    pub fn log_dir_faults(&mut self, directory: &Path) -> &mut LogDirFaults {
         self.disk.volumes.entry(directory.to_owned()).or_default()
     }
 
@@ -60,7 +60,7 @@ impl Kernel {
 
     /// Applies a log directory's faults to a write that adds `growth` bytes. Returns how many of
     /// them fit, or EIO if the directory has failed.
-    pub(super) fn change_volume(
+    pub(super) fn apply_log_dir_faults(
         &mut self,
         file: BorrowedFd<'_>,
         growth: u64,
@@ -89,11 +89,11 @@ impl Kernel {
 
     /// Starts the countdown to a pending power cut if the new file's name shows that the awaited
     /// activity, such as a segment roll, has begun.
-    pub(super) fn created(&mut self, name: &str) {
+    pub(super) fn on_file_created(&mut self, name: &str) {
         let activity = match name {
-            _ if name.ends_with(".log") && name != "00000000000000000000.log" => Activity::Roll,
-            _ if name.ends_with(".log.cleaned") => Activity::Compaction,
-            _ if name.ends_with("-future") => Activity::Move,
+            _ if name.ends_with(".log") && name != "00000000000000000000.log" => DiskActivity::Roll,
+            _ if name.ends_with(".log.cleaned") => DiskActivity::Compaction,
+            _ if name.ends_with("-future") => DiskActivity::Move,
             _ => return,
         };
         if let Some(trigger) = &mut self.disk.triggers[self.current] {

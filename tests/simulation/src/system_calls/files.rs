@@ -4,18 +4,18 @@ use std::os::fd::BorrowedFd;
 
 use libc::{c_int, c_void, size_t, ssize_t};
 
-use super::{answer, kernel};
-use crate::kernel::{Errno, Kernel, Running};
+use super::{kernel, to_c_result};
+use crate::kernel::{Errno, ExecutionContext, Kernel};
 
 /// Applies a file system change to the running process's simulated disk. Returns `None` if this
 /// thread has no simulated kernel, or if the caller is the test harness.
-pub(super) fn on_disk<T>(
+pub(super) fn with_simulated_disk<T>(
     work: impl FnOnce(&mut Kernel) -> Result<T, Errno>,
 ) -> Option<Result<T, Errno>> {
     let judged = kernel(|kernel| match kernel.running {
-        Running::History => None,
-        Running::Process => Some(kernel.check_power().and_then(|()| work(kernel))),
-        Running::Remains => Some(Err(Errno::IO)),
+        ExecutionContext::History => None,
+        ExecutionContext::Process => Some(kernel.check_power().and_then(|()| work(kernel))),
+        ExecutionContext::Remains => Some(Err(Errno::IO)),
     });
     judged.flatten()
 }
@@ -35,12 +35,12 @@ fn borrow<'a>(descriptor: c_int) -> Result<BorrowedFd<'a>, Errno> {
 /// the simulated disk, even if they are redirected to files.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn write(descriptor: c_int, from: *const c_void, length: size_t) -> ssize_t {
-    if kernel(|kernel| kernel.ring(descriptor)) == Some(true) {
+    if kernel(|kernel| kernel.handle_eventfd_write(descriptor)) == Some(true) {
         return length as ssize_t;
     }
     let allowed = match descriptor {
         0..=2 => None,
-        _ => on_disk(|kernel| {
+        _ => with_simulated_disk(|kernel| {
             let file = borrow(descriptor)?;
             // Use position 0 if the descriptor is not seekable, such as a pipe. The simulated disk
             // ignores those descriptors.
@@ -50,7 +50,7 @@ unsafe extern "C" fn write(descriptor: c_int, from: *const c_void, length: size_
     };
     match allowed.unwrap_or(Ok(length)) {
         Ok(length) => real!(SYS_write, descriptor, from, length) as ssize_t,
-        Err(error) => answer(Err(error)),
+        Err(error) => to_c_result(Err(error)),
     }
 }
 
@@ -64,9 +64,9 @@ unsafe extern "C" fn pwrite64(
     let write = |kernel: &mut Kernel| {
         kernel.write_file(borrow(descriptor)?, position.max(0) as u64, length)
     };
-    match on_disk(write).unwrap_or(Ok(length)) {
+    match with_simulated_disk(write).unwrap_or(Ok(length)) {
         Ok(length) => real!(SYS_pwrite64, descriptor, from, length, position) as ssize_t,
-        Err(error) => answer(Err(error)),
+        Err(error) => to_c_result(Err(error)),
     }
 }
 
@@ -74,24 +74,24 @@ unsafe extern "C" fn pwrite64(
 unsafe extern "C" fn ftruncate64(descriptor: c_int, length: i64) -> c_int {
     let truncate =
         |kernel: &mut Kernel| kernel.truncate_file(borrow(descriptor)?, length.max(0) as u64);
-    match on_disk(truncate).unwrap_or(Ok(())) {
+    match with_simulated_disk(truncate).unwrap_or(Ok(())) {
         Ok(()) => real!(SYS_ftruncate, descriptor, length) as c_int,
-        Err(error) => answer(Err(error)) as c_int,
+        Err(error) => to_c_result(Err(error)) as c_int,
     }
 }
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn fdatasync(descriptor: c_int) -> c_int {
-    match on_disk(|kernel| kernel.sync(borrow(descriptor)?)) {
-        Some(synced) => answer(synced.map(|()| 0)) as c_int,
+    match with_simulated_disk(|kernel| kernel.sync(borrow(descriptor)?)) {
+        Some(synced) => to_c_result(synced.map(|()| 0)) as c_int,
         None => real!(SYS_fdatasync, descriptor) as c_int,
     }
 }
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn fsync(descriptor: c_int) -> c_int {
-    match on_disk(|kernel| kernel.sync(borrow(descriptor)?)) {
-        Some(synced) => answer(synced.map(|()| 0)) as c_int,
+    match with_simulated_disk(|kernel| kernel.sync(borrow(descriptor)?)) {
+        Some(synced) => to_c_result(synced.map(|()| 0)) as c_int,
         None => real!(SYS_fsync, descriptor) as c_int,
     }
 }

@@ -32,7 +32,7 @@ mod sockets;
 mod time;
 mod waiting;
 
-pub use self::randomness::start_over;
+pub use self::randomness::reset_random_seed;
 
 thread_local! {
     static KERNEL: Cell<*mut Kernel> = const { Cell::new(null_mut()) };
@@ -48,8 +48,8 @@ pub fn boot(kernel: Kernel) {
 /// call is reentrant.
 pub fn kernel<T>(work: impl FnOnce(&mut Kernel) -> T) -> Option<T> {
     /// A drop guard that restores the thread-local kernel pointer, even if `work` panics.
-    struct Back(*mut Kernel);
-    impl Drop for Back {
+    struct RestoreKernelGuard(*mut Kernel);
+    impl Drop for RestoreKernelGuard {
         fn drop(&mut self) {
             KERNEL.set(self.0);
         }
@@ -58,14 +58,14 @@ pub fn kernel<T>(work: impl FnOnce(&mut Kernel) -> T) -> Option<T> {
     if kernel.is_null() {
         return None;
     }
-    let _back = Back(kernel);
-    // SAFETY: the pointer comes from `boot`, is never freed, and is exclusive until `Back` restores
+    let _back = RestoreKernelGuard(kernel);
+    // SAFETY: the pointer comes from `boot`, is never freed, and is exclusive until `RestoreKernelGuard` restores
     // it.
     Some(work(unsafe { &mut *kernel }))
 }
 
 /// Converts a result to the C convention: a value, or -1 and `errno`.
-fn answer(result: Result<usize, Errno>) -> ssize_t {
+fn to_c_result(result: Result<usize, Errno>) -> ssize_t {
     match result {
         Ok(value) => value as ssize_t,
         Err(error) => {

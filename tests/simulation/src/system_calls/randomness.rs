@@ -15,7 +15,7 @@ use crate::kernel::Random;
 static OUTSIDE: AtomicU64 = AtomicU64::new(1);
 
 /// Resets the `OUTSIDE` seed, so that a run does not depend on what the process did before.
-pub fn start_over() {
+pub fn reset_random_seed() {
     OUTSIDE.store(1, Relaxed);
 }
 

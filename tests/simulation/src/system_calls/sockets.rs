@@ -5,20 +5,20 @@ use std::net::SocketAddrV4;
 
 use libc::{c_int, c_long, c_void, iovec, size_t, sockaddr, sockaddr_in, socklen_t, ssize_t};
 
-use super::{answer, bytes, kernel};
+use super::{bytes, kernel, to_c_result};
 use crate::kernel::{Errno, Kernel};
 
 /// Runs a call on a simulated socket. `None` if the descriptor is not one.
-fn ours(
+fn with_simulated_socket(
     descriptor: c_int,
     work: impl FnOnce(&mut Kernel) -> Result<usize, Errno>,
 ) -> Option<ssize_t> {
     let result = kernel(|kernel| kernel.is_socket(descriptor).then(|| work(kernel)));
-    result.flatten().map(answer)
+    result.flatten().map(to_c_result)
 }
 
 /// Reserves a real descriptor for a simulated socket, so that no file gets the same number.
-fn placeholder() -> c_int {
+fn reserve_descriptor() -> c_int {
     let flags = libc::EFD_CLOEXEC | libc::EFD_NONBLOCK;
     real!(SYS_eventfd2, 0 as c_long, flags as c_long) as c_int
 }
@@ -59,7 +59,7 @@ unsafe fn write_address(address: SocketAddrV4, to: *mut sockaddr, length: *mut s
 #[unsafe(no_mangle)]
 unsafe extern "C" fn socket(domain: c_int, kind: c_int, protocol: c_int) -> c_int {
     if domain == libc::AF_INET && kernel(|_| ()).is_some() {
-        let descriptor = placeholder();
+        let descriptor = reserve_descriptor();
         kernel(|kernel| kernel.open_socket(descriptor));
         return descriptor;
     }
@@ -68,7 +68,7 @@ unsafe extern "C" fn socket(domain: c_int, kind: c_int, protocol: c_int) -> c_in
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn bind(descriptor: c_int, address: *const sockaddr, length: socklen_t) -> c_int {
-    let bound = ours(descriptor, |kernel| {
+    let bound = with_simulated_socket(descriptor, |kernel| {
         // SAFETY: the caller passes an address.
         kernel.bind(descriptor, unsafe { read_address(address)? }).map(|()| 0)
     });
@@ -77,7 +77,8 @@ unsafe extern "C" fn bind(descriptor: c_int, address: *const sockaddr, length: s
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn listen(descriptor: c_int, backlog: c_int) -> c_int {
-    let listening = ours(descriptor, |kernel| kernel.listen(descriptor).map(|()| 0));
+    let listening =
+        with_simulated_socket(descriptor, |kernel| kernel.listen(descriptor).map(|()| 0));
     listening.unwrap_or_else(|| real!(SYS_listen, descriptor, backlog) as ssize_t) as c_int
 }
 
@@ -88,8 +89,8 @@ unsafe extern "C" fn accept4(
     length: *mut socklen_t,
     flags: c_int,
 ) -> c_int {
-    let accepted = ours(listener, |kernel| {
-        let descriptor = placeholder();
+    let accepted = with_simulated_socket(listener, |kernel| {
+        let descriptor = reserve_descriptor();
         match kernel.accept(listener, descriptor) {
             Ok(from) => {
                 // SAFETY: the caller passes an address buffer, or null.
@@ -112,7 +113,7 @@ unsafe extern "C" fn connect(
     address: *const sockaddr,
     length: socklen_t,
 ) -> c_int {
-    let connecting = ours(descriptor, |kernel| {
+    let connecting = with_simulated_socket(descriptor, |kernel| {
         // SAFETY: the caller passes an address.
         kernel.connect(descriptor, unsafe { read_address(address)? }).map(|()| 0)
     });
@@ -126,8 +127,8 @@ unsafe extern "C" fn getsockname(
     to: *mut sockaddr,
     length: *mut socklen_t,
 ) -> c_int {
-    let named = ours(descriptor, |kernel| {
-        let (local, _) = kernel.names(descriptor)?;
+    let named = with_simulated_socket(descriptor, |kernel| {
+        let (local, _) = kernel.local_and_peer_addresses(descriptor)?;
         // SAFETY: the caller passes an address buffer.
         unsafe { write_address(local, to, length) };
         Ok(0)
@@ -141,8 +142,8 @@ unsafe extern "C" fn getpeername(
     to: *mut sockaddr,
     length: *mut socklen_t,
 ) -> c_int {
-    let named = ours(descriptor, |kernel| {
-        let (_, remote) = kernel.names(descriptor)?;
+    let named = with_simulated_socket(descriptor, |kernel| {
+        let (_, remote) = kernel.local_and_peer_addresses(descriptor)?;
         // SAFETY: the caller passes an address buffer.
         unsafe { write_address(remote, to, length) };
         Ok(0)
@@ -158,7 +159,7 @@ unsafe extern "C" fn getsockopt(
     to: *mut c_void,
     length: *mut socklen_t,
 ) -> c_int {
-    let told = ours(descriptor, |kernel| {
+    let told = with_simulated_socket(descriptor, |kernel| {
         let value = match (level, name) {
             (libc::SOL_SOCKET, libc::SO_ERROR) => {
                 kernel.take_error(descriptor)?.map_or(0, Errno::raw_os_error)
@@ -185,12 +186,12 @@ unsafe extern "C" fn setsockopt(
     length: socklen_t,
 ) -> c_int {
     let real = || real!(SYS_setsockopt, descriptor, level, name, from, length) as ssize_t;
-    ours(descriptor, |_| Ok(0)).unwrap_or_else(real) as c_int
+    with_simulated_socket(descriptor, |_| Ok(0)).unwrap_or_else(real) as c_int
 }
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn shutdown(descriptor: c_int, how: c_int) -> c_int {
-    let ended = ours(descriptor, |kernel| match how {
+    let ended = with_simulated_socket(descriptor, |kernel| match how {
         libc::SHUT_RD => Ok(0),
         _ => kernel.shut_down(descriptor).map(|()| 0),
     });
@@ -205,7 +206,9 @@ unsafe extern "C" fn send(
     flags: c_int,
 ) -> ssize_t {
     // SAFETY: the caller passes `length` bytes.
-    let sent = ours(descriptor, |kernel| kernel.send(descriptor, unsafe { bytes(from, length) }));
+    let sent = with_simulated_socket(descriptor, |kernel| {
+        kernel.send(descriptor, unsafe { bytes(from, length) })
+    });
     sent.unwrap_or_else(|| {
         let (address, none) = (std::ptr::null::<c_void>(), 0 as c_long);
         real!(SYS_sendto, descriptor, from, length, flags, address, none) as ssize_t
@@ -219,7 +222,7 @@ unsafe extern "C" fn recv(
     length: size_t,
     flags: c_int,
 ) -> ssize_t {
-    let received = ours(descriptor, |kernel| {
+    let received = with_simulated_socket(descriptor, |kernel| {
         let to = to.cast::<MaybeUninit<u8>>();
         // SAFETY: the caller passes a buffer of `length` bytes.
         kernel.receive(descriptor, unsafe { std::slice::from_raw_parts_mut(to, length) })
@@ -234,7 +237,7 @@ unsafe extern "C" fn recv(
 /// files.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn writev(descriptor: c_int, from: *const iovec, count: c_int) -> ssize_t {
-    let sent = ours(descriptor, |kernel| {
+    let sent = with_simulated_socket(descriptor, |kernel| {
         // SAFETY: the caller passes `count` slices.
         let slices = unsafe { std::slice::from_raw_parts(from, count as usize) };
         // SAFETY: each slice points to `iov_len` readable bytes.

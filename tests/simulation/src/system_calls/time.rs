@@ -7,8 +7,8 @@ use super::kernel;
 #[unsafe(no_mangle)]
 unsafe extern "C" fn clock_gettime(clock: c_int, to: *mut timespec) -> c_int {
     let time = kernel(|kernel| {
-        kernel.clock_is_read();
-        if clock == libc::CLOCK_REALTIME { kernel.wall() } else { kernel.monotonic() }
+        kernel.count_clock_read();
+        if clock == libc::CLOCK_REALTIME { kernel.wall_clock() } else { kernel.monotonic() }
     });
     let Some(time) = time else { return real!(SYS_clock_gettime, clock, to) as c_int };
     let (tv_sec, tv_nsec) = ((time / 1_000_000_000) as i64, (time % 1_000_000_000) as i64);

@@ -2,7 +2,7 @@
 
 use libc::{c_int, epoll_event};
 
-use super::{answer, kernel};
+use super::{kernel, to_c_result};
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn epoll_wait(
@@ -11,7 +11,7 @@ unsafe extern "C" fn epoll_wait(
     max: c_int,
     timeout_ms: c_int,
 ) -> c_int {
-    match kernel(|kernel| kernel.wait(max as usize, timeout_ms)) {
+    match kernel(|kernel| kernel.poll_events(max as usize, timeout_ms)) {
         None => {
             let no_mask = std::ptr::null::<libc::sigset_t>();
             real!(SYS_epoll_pwait, epoll, to, max, timeout_ms, no_mask, 0_usize) as c_int
@@ -47,17 +47,17 @@ unsafe extern "C" fn epoll_ctl(
     let ours = kernel(|kernel| {
         if !kernel.is_socket(descriptor) {
             if operation == libc::EPOLL_CTL_ADD && is_eventfd(descriptor) {
-                kernel.watch_alarm(descriptor);
+                kernel.register_wakeup_eventfd(descriptor);
             }
             return None;
         }
         let wanted = operation != libc::EPOLL_CTL_DEL;
         // SAFETY: the caller passes an event for every operation except `EPOLL_CTL_DEL`.
         let token = wanted.then(|| unsafe { (*event).u64 });
-        Some(kernel.watch(descriptor, token).map(|()| 0))
+        Some(kernel.set_epoll_token(descriptor, token).map(|()| 0))
     });
     match ours.flatten() {
-        Some(result) => answer(result) as c_int,
+        Some(result) => to_c_result(result) as c_int,
         None => real!(SYS_epoll_ctl, epoll, operation, descriptor, event) as c_int,
     }
 }

@@ -1,12 +1,12 @@
 //! The initial state, transitions and invariants of the switch model.
 
 use super::{
-    Act, BROKEN, BROKERS, CONTROLLERS, Controller, ENSEMBLE, Life, ModeRecord, NONE, Position,
-    STORES, Step, Store, Switch, TORN, World,
+    BROKEN, BROKERS, CONTROLLERS, Controller, ControllerActivity, ENSEMBLE, ModeRecord, NONE,
+    Position, ProcessState, STORES, Step, Store, SwitchModel, TORN, World,
 };
-use crate::explorer::{Kind, Model};
+use crate::explorer::{Model, StepKind};
 
-impl Model for Switch {
+impl Model for SwitchModel {
     type State = World;
     type Step = Step;
 
@@ -26,17 +26,18 @@ impl Model for Switch {
         founded.mode = ModeRecord { generation: 1, serves: home, next: NONE };
         (founded.image, founded.term, founded.leader) = (1, 1, 0);
         let mut controllers = [Controller {
-            life: Life::Up,
+            life: ProcessState::Up,
             generation: 1,
             home,
             target: NONE,
-            act: Act::Standby,
+            act: ControllerActivity::Standby,
             term: 0,
             image: 0,
             next: NONE,
             watch: 0,
         }; CONTROLLERS];
-        controllers[0] = Controller { act: Act::Serving, term: 1, image: 1, ..controllers[0] };
+        controllers[0] =
+            Controller { act: ControllerActivity::Serving, term: 1, image: 1, ..controllers[0] };
         if self.bounds.old_ensemble {
             let old = ModeRecord { generation: 1, serves: ENSEMBLE, next: NONE };
             stores[ENSEMBLE as usize] =
@@ -61,21 +62,21 @@ impl Model for Switch {
         }
     }
 
-    fn steps(&self, world: &World, take: &mut dyn FnMut(Kind, Step, World)) {
+    fn steps(&self, world: &World, take: &mut dyn FnMut(StepKind, Step, World)) {
         for c in 0..CONTROLLERS as u8 {
-            if world.controllers[c as usize].life == Life::Up {
-                if world.controllers[c as usize].act != Act::Standby {
-                    self.lead(world, c, take);
+            if world.controllers[c as usize].life == ProcessState::Up {
+                if world.controllers[c as usize].act != ControllerActivity::Standby {
+                    self.active_controller_steps(world, c, take);
                 }
-                self.prepare(world, c, take);
-                self.look(world, c, take);
-                self.elect(world, c, take);
+                self.target_leader_steps(world, c, take);
+                self.discovery_steps(world, c, take);
+                self.election_steps(world, c, take);
             }
-            self.fail(world, c, take);
+            self.failure_steps(world, c, take);
         }
         // A broker may receive metadata from any controller that considers itself active.
         for c in 0..CONTROLLERS as u8 {
-            if world.controllers[c as usize].act == Act::Standby {
+            if world.controllers[c as usize].act == ControllerActivity::Standby {
                 continue;
             }
             let sent = world.position(c);
@@ -92,15 +93,15 @@ impl Model for Switch {
                     next.broken = if sent.image < known.image { 4 } else { 0 };
                     let step =
                         Step { text: "a broker takes metadata from {c}", controller: c, store: 0 };
-                    take(Kind::Program, step, next);
+                    take(StepKind::Program, step, next);
                 }
             }
         }
         if self.bounds.target_forgets {
-            self.forget_copy(world, take);
+            self.copy_loss_steps(world, take);
         }
         if self.bounds.recovery {
-            self.recover(world, take);
+            self.recovery_steps(world, take);
         }
         let settled = |s: usize| s as u8 != ENSEMBLE && world.stores[s].mode.serves == s as u8;
         let left = (0..STORES).any(|s| settled(s) && world.stores[s].mode.next == NONE);
@@ -112,11 +113,11 @@ impl Model for Switch {
                 controller: 0,
                 store: 0,
             };
-            take(Kind::Outside, step, next);
+            take(StepKind::Outside, step, next);
         }
     }
 
-    fn broken(&self, world: &World) -> Option<&'static str> {
+    fn violated_invariant(&self, world: &World) -> Option<&'static str> {
         if world.broken > 0 {
             return Some(BROKEN[world.broken as usize]);
         }
@@ -136,7 +137,7 @@ impl Model for Switch {
         if serving.clone().any(|s| world.stores[s].image != world.truth.image) {
             return Some("I2: the store that serves lacks an accepted change");
         }
-        let active = world.controllers.iter().filter(|it| it.act != Act::Standby);
+        let active = world.controllers.iter().filter(|it| it.act != ControllerActivity::Standby);
         let mut epochs = active.map(|it| (it.generation, it.term));
         let (first, second) = (epochs.next(), epochs.next());
         if first.is_some()
@@ -148,14 +149,14 @@ impl Model for Switch {
         None
     }
 
-    fn good(&self, world: &World) -> bool {
-        let mut active =
-            (0..CONTROLLERS as u8).filter(|c| world.controllers[*c as usize].act != Act::Standby);
+    fn is_healthy(&self, world: &World) -> bool {
+        let mut active = (0..CONTROLLERS as u8)
+            .filter(|c| world.controllers[*c as usize].act != ControllerActivity::Standby);
         let (Some(c), None) = (active.next(), active.next()) else { return false };
         let it = world.controllers[c as usize];
         let store = world.stores[it.home as usize];
-        let up = world.controllers.iter().filter(|it| it.life == Life::Up);
-        it.act == Act::Serving
+        let up = world.controllers.iter().filter(|it| it.life == ProcessState::Up);
+        it.act == ControllerActivity::Serving
             && (self.bounds.for_ever || store.mode.next == NONE)
             && store.leader == c
             && store.term == it.term
@@ -169,7 +170,7 @@ impl Model for Switch {
             && up.clone().all(|other| other.home == it.home)
     }
 
-    fn reached(&self, world: &World) -> u8 {
+    fn newest_generation(&self, world: &World) -> u8 {
         let serving = (0..STORES)
             .map(|s| world.stores[s])
             .zip(0..)

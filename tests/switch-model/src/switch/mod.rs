@@ -12,28 +12,28 @@ mod worlds;
 
 use std::fmt;
 
-use metadata::switch::{Hint, Seen, StoreId};
+use metadata::switch::{StoreHint, StoreId, StoreObservation};
 
 pub(crate) use worlds::run;
 
 /// A store ID for `metadata::switch`.
 #[derive(Clone, Copy, PartialEq)]
-struct Name(u8);
+struct ModelStoreId(u8);
 
-impl StoreId for Name {
-    fn is(&self, other: &Self) -> bool {
+impl StoreId for ModelStoreId {
+    fn is_same_as(&self, other: &Self) -> bool {
         self == other
     }
 }
 
-type Record = metadata::ModeRecord<Name>;
+type Record = metadata::ModeRecord<ModelStoreId>;
 
 impl ModeRecord {
     fn record(self) -> Record {
         Record {
             generation: self.generation.into(),
-            serves: Name(self.serves),
-            next: (self.next != NONE).then_some(Name(self.next)),
+            serves: ModelStoreId(self.serves),
+            next: (self.next != NONE).then_some(ModelStoreId(self.next)),
             left_at_ms: 0,
         }
     }
@@ -55,11 +55,11 @@ impl From<Record> for ModeRecord {
 }
 
 impl Controller {
-    fn hint(&self) -> Hint<Name> {
-        Hint {
+    fn hint(&self) -> StoreHint<ModelStoreId> {
+        StoreHint {
             generation: self.generation.into(),
-            home: Name(self.home),
-            target: (self.target != NONE).then_some(Name(self.target)),
+            home: ModelStoreId(self.home),
+            target: (self.target != NONE).then_some(ModelStoreId(self.target)),
             // Leave this at 0: the model's metadata recovery raises the store generation directly.
             lost_before: 0,
         }
@@ -114,7 +114,7 @@ struct Store {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-enum Life {
+enum ProcessState {
     Up,
     Down,
     /// The controller has crashed and never restarts.
@@ -123,7 +123,7 @@ enum Life {
 
 /// A controller's activity. In every state but `Standby`, it considers itself active.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-enum Act {
+enum ControllerActivity {
     Standby,
     Serving,
     /// The controller has sent a metadata change to the store, and awaits the result.
@@ -135,7 +135,7 @@ enum Act {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 struct Controller {
-    life: Life,
+    life: ProcessState,
     /// The generation (the counter of mode switches and recoveries) of `home`, the last metadata
     /// store that this controller saw active. The controller persists both fields on its disk.
     generation: u8,
@@ -143,7 +143,7 @@ struct Controller {
     /// The second metadata store that the controller has open: a switch's target, or the store that
     /// has replaced the controller's current one (`home`).
     target: u8,
-    act: Act,
+    act: ControllerActivity,
     /// The active controller's term. Like `image` and `next`, it is kept only in memory.
     term: u8,
     image: u8,
@@ -280,7 +280,7 @@ impl Rules {
     }
 }
 
-struct Switch {
+struct SwitchModel {
     bounds: Bounds,
     rules: Rules,
 }
@@ -307,7 +307,7 @@ impl World {
 
     fn has_open(&self, c: u8, s: u8) -> bool {
         let it = self.controllers[c as usize];
-        it.life == Life::Up && (it.home == s || it.target == s)
+        it.life == ProcessState::Up && (it.home == s || it.target == s)
     }
 
     /// Whether metadata store `s` can hold elections, commit and serve reads. A raft group can do
@@ -334,27 +334,27 @@ impl World {
 
     /// Updates which metadata store controller `c` regards as active, and closes the stores that it
     /// no longer needs.
-    fn learn(&mut self, c: u8, seen: Seen<'_, Name>) {
-        let hint = self.controllers[c as usize].hint().learn(seen);
-        self.remember(c, &hint);
+    fn update_active_store(&mut self, c: u8, seen: StoreObservation<'_, ModelStoreId>) {
+        let hint = self.controllers[c as usize].hint().updated_with(seen);
+        self.store_hint(c, &hint);
     }
 
-    fn remember(&mut self, c: u8, hint: &Hint<Name>) {
+    fn store_hint(&mut self, c: u8, hint: &StoreHint<ModelStoreId>) {
         let (generation, home) = (hint.generation as u8, hint.home.0);
         let target = hint.target.map_or(NONE, |target| target.0);
         let ends_term = self.generation_ends_term;
         let it = self.controller(c);
         if it.home != home || (it.generation != generation && ends_term) {
-            it.act = Act::Standby;
+            it.act = ControllerActivity::Standby;
             it.watch = 0;
         }
         (it.generation, it.home, it.target) = (generation, home, target);
-        self.let_go(c);
-        self.forget(c);
+        self.resign_from_closed_stores(c);
+        self.clear_active_state(c);
     }
 
     /// Gives up leadership in the stores that the controller has closed.
-    fn let_go(&mut self, c: u8) {
+    fn resign_from_closed_stores(&mut self, c: u8) {
         for s in 0..STORES as u8 {
             let is_open = self.has_open(c, s);
             let store = self.store(s);
@@ -366,20 +366,20 @@ impl World {
 
     /// If controller `c` is a standby, clears the in-memory fields that only an active controller
     /// uses.
-    fn forget(&mut self, c: u8) {
+    fn clear_active_state(&mut self, c: u8) {
         let it = self.controller(c);
-        if it.act == Act::Standby {
+        if it.act == ControllerActivity::Standby {
             (it.term, it.image, it.next) = (0, 0, NONE);
         }
     }
 
-    fn stand_by(&mut self, c: u8) {
-        self.controller(c).act = Act::Standby;
-        self.forget(c);
+    fn become_standby(&mut self, c: u8) {
+        self.controller(c).act = ControllerActivity::Standby;
+        self.clear_active_state(c);
     }
 
     /// Fires the watches on the `ModeRecord` of store `s`.
-    fn mode_changed(&mut self, s: u8) {
+    fn fire_mode_watches(&mut self, s: u8) {
         for it in &mut self.controllers {
             if it.home == s && it.watch == 2 {
                 it.watch = 0;

@@ -1,26 +1,34 @@
 //! The transitions of the switch model, including faults.
 
-use metadata::switch::{Confirmation, Hint, Seen, admits, follows, successor, takes_over};
+use metadata::switch::{
+    CopyConfirmation, StoreHint, StoreObservation, accepts_commit, accepts_copy, should_take_over,
+    switch_commit_record,
+};
 
 use super::{
-    Act, CONTROLLERS, ENSEMBLE, Life, ModeRecord, NONE, Name, Position, STORES, Step, Switch, TORN,
-    World,
+    CONTROLLERS, ControllerActivity, ENSEMBLE, ModeRecord, ModelStoreId, NONE, Position,
+    ProcessState, STORES, Step, SwitchModel, TORN, World,
 };
-use crate::explorer::Kind;
+use crate::explorer::StepKind;
 
-impl Switch {
+impl SwitchModel {
     /// Whether the metadata store would accept a write from controller `c`, which considers itself
     /// active.
-    fn accepts(&self, world: &World, c: u8) -> bool {
+    fn accepts_write(&self, world: &World, c: u8) -> bool {
         let it = world.controllers[c as usize];
         let store = world.stores[it.home as usize];
         let generation = !self.rules.changes_check_generation
-            || admits(store.mode.stored().as_ref(), it.generation.into(), None);
+            || accepts_commit(store.mode.stored().as_ref(), it.generation.into(), None);
         world.available(it.home) && store.term == it.term && store.image == it.image && generation
     }
 
     /// Passes each possible step of the active controller `c` to `take`.
-    pub(super) fn lead(&self, world: &World, c: u8, take: &mut dyn FnMut(Kind, Step, World)) {
+    pub(super) fn active_controller_steps(
+        &self,
+        world: &World,
+        c: u8,
+        take: &mut dyn FnMut(StepKind, Step, World),
+    ) {
         let (rules, it) = (self.rules, world.controllers[c as usize]);
         let (home, store) = (it.home, world.stores[it.home as usize]);
         let step = |text| Step { text, controller: c, store: home };
@@ -32,11 +40,15 @@ impl Switch {
         };
 
         // A metadata change is sent, committed and acknowledged. The response may be lost.
-        if it.act == Act::Serving && world.truth.image <= self.bounds.changes {
-            take(Kind::Outside, "{c} sends a change to {s}", changed(Act::Changing));
+        if it.act == ControllerActivity::Serving && world.truth.image <= self.bounds.changes {
+            take(
+                StepKind::Outside,
+                "{c} sends a change to {s}",
+                changed(ControllerActivity::Changing),
+            );
         }
-        if it.act == Act::Changing
-            && self.accepts(world, c)
+        if it.act == ControllerActivity::Changing
+            && self.accepts_write(world, c)
             && world.truth.image <= self.bounds.changes
         {
             let mut next = *world;
@@ -54,7 +66,7 @@ impl Switch {
                 0
             };
             next.truth = position;
-            take(Kind::Program, "{s} accepts the change of {c}", next);
+            take(StepKind::Program, "{s} accepts the change of {c}", next);
         }
 
         // Model the controller reloading the metadata store after a lost response or a leadership
@@ -62,27 +74,27 @@ impl Switch {
         let deposed = store.leader != c || store.term != it.term || !world.available(home);
         if deposed {
             let mut next = *world;
-            next.stand_by(c);
-            take(Kind::Program, "{c} hears that it does not lead {s} any more", next);
-        } else if matches!(it.act, Act::Changing | Act::Switching) {
+            next.become_standby(c);
+            take(StepKind::Program, "{c} hears that it does not lead {s} any more", next);
+        } else if matches!(it.act, ControllerActivity::Changing | ControllerActivity::Switching) {
             let mut next = *world;
             if store.mode.serves == home || !rules.unknown_reloads {
                 let it = next.controller(c);
-                (it.act, it.image) = (Act::Serving, store.image);
-                take(Kind::Program, "{c} loads {s} and goes on serving", next);
+                (it.act, it.image) = (ControllerActivity::Serving, store.image);
+                take(StepKind::Program, "{c} loads {s} and goes on serving", next);
             } else {
-                next.learn(c, Seen::Home(&store.mode.record()));
-                next.stand_by(c);
-                take(Kind::Program, "{c} loads {s} and finds that it is left", next);
+                next.update_active_store(c, StoreObservation::Home(&store.mode.record()));
+                next.become_standby(c);
+                take(StepKind::Program, "{c} loads {s} and finds that it is left", next);
             }
         }
 
         // Step 1 of a mode switch: record the planned switch, or abort it.
-        let leads = self.accepts(world, c) && (store.leader == c || !rules.abort_waits);
-        let decides = matches!(it.act, Act::Serving | Act::Frozen)
-            || (it.act == Act::Switching && !rules.abort_waits);
+        let leads = self.accepts_write(world, c) && (store.leader == c || !rules.abort_waits);
+        let decides = matches!(it.act, ControllerActivity::Serving | ControllerActivity::Frozen)
+            || (it.act == ControllerActivity::Switching && !rules.abort_waits);
         if leads
-            && it.act == Act::Serving
+            && it.act == ControllerActivity::Serving
             && it.next == NONE
             && it.generation <= self.bounds.switches
         {
@@ -92,11 +104,11 @@ impl Switch {
                 next.groups = next.groups.max(target);
                 next.ensemble_off &= target != ENSEMBLE;
                 next.store(home).mode.next = target;
-                next.mode_changed(home);
+                next.fire_mode_watches(home);
                 next.controller(c).next = target;
                 let record = next.stores[home as usize].mode.record();
-                next.learn(c, Seen::Home(&record));
-                take(Kind::Outside, "1. {c} commits to {s} what comes next", next);
+                next.update_active_store(c, StoreObservation::Home(&record));
+                take(StepKind::Outside, "1. {c} commits to {s} what comes next", next);
             }
         }
         if leads && decides && it.next != NONE && world.aborts_left > 0 {
@@ -104,23 +116,23 @@ impl Switch {
             next.aborts_left -= 1;
             next.broken = if store.mode.serves == home { 0 } else { 5 };
             next.store(home).mode.next = NONE;
-            next.mode_changed(home);
+            next.fire_mode_watches(home);
             let it = next.controller(c);
-            (it.next, it.act) = (NONE, Act::Serving);
-            let hint = Hint { target: None, ..it.hint() };
-            next.remember(c, &hint);
-            take(Kind::Outside, "somebody aborts: {c} takes `next` out of {s}", next);
+            (it.next, it.act) = (NONE, ControllerActivity::Serving);
+            let hint = StoreHint { target: None, ..it.hint() };
+            next.store_hint(c, &hint);
+            take(StepKind::Outside, "somebody aborts: {c} takes `next` out of {s}", next);
         }
 
         // Steps 4 and 5 of a mode switch: stop accepting metadata changes, and commit the switch.
-        if it.act == Act::Serving && it.next != NONE {
-            take(Kind::Program, "4. {c} stops deciding", changed(Act::Frozen));
+        if it.act == ControllerActivity::Serving && it.next != NONE {
+            take(StepKind::Program, "4. {c} stops deciding", changed(ControllerActivity::Frozen));
         }
-        if it.act == Act::Frozen {
+        if it.act == ControllerActivity::Frozen {
             take(
-                Kind::Program,
+                StepKind::Program,
                 "{c} has waited long enough and decides again",
-                changed(Act::Serving),
+                changed(ControllerActivity::Serving),
             );
             // Check whether the target store has confirmed copying the metadata. Try every store's
             // confirmation, because a delayed one from an earlier switch may arrive at this point.
@@ -129,33 +141,42 @@ impl Switch {
             let confirmed = world.stores.iter().zip(0..).any(|(store, s)| {
                 let target = if rules.confirmation_names_target { s } else { it.next };
                 let holds = store.confirmed.min(it.image);
-                let confirmation = Confirmation { target: Name(target), holds };
-                successor(&known, &it.image, Some(&confirmation), 0).is_some()
+                let confirmation = CopyConfirmation { target: ModelStoreId(target), holds };
+                switch_commit_record(&known, &it.image, Some(&confirmation), 0).is_some()
             });
             if !rules.confirm || confirmed {
-                let next = changed(Act::Switching);
-                take(Kind::Program, "5. {c} has the confirmation and sends `Mode` to {s}", next);
+                let next = changed(ControllerActivity::Switching);
+                take(
+                    StepKind::Program,
+                    "5. {c} has the confirmation and sends `Mode` to {s}",
+                    next,
+                );
             }
         }
-        if it.act == Act::Switching
-            && self.accepts(world, c)
+        if it.act == ControllerActivity::Switching
+            && self.accepts_write(world, c)
             && store.mode.generation == it.generation
         {
             let mut next = *world;
             let mode = ModeRecord { generation: it.generation + 1, serves: it.next, next: NONE };
             if rules.names_successor {
                 next.store(home).mode = mode;
-                next.mode_changed(home);
+                next.fire_mode_watches(home);
             } else {
                 next.store(it.next).mode = mode;
             }
-            take(Kind::Program, "5. {s} accepts `Mode`: it is left", next);
+            take(StepKind::Program, "5. {s} accepts `Mode`: it is left", next);
         }
     }
 
     /// Passes to `take` each possible step of controller `t` as the leader of a switch's target
     /// store.
-    pub(super) fn prepare(&self, world: &World, t: u8, take: &mut dyn FnMut(Kind, Step, World)) {
+    pub(super) fn target_leader_steps(
+        &self,
+        world: &World,
+        t: u8,
+        take: &mut dyn FnMut(StepKind, Step, World),
+    ) {
         let (rules, it) = (self.rules, world.controllers[t as usize]);
         let target = it.target;
         if target == NONE || world.stores[target as usize].leader != t || !world.available(target) {
@@ -163,7 +184,7 @@ impl Switch {
         }
         let store = world.stores[target as usize];
         let mut take = |text, next: World| {
-            take(Kind::Program, Step { text, controller: t, store: target }, next);
+            take(StepKind::Program, Step { text, controller: t, store: target }, next);
         };
 
         // Step 2 of a switch: copy the metadata into the target store. The source is any controller
@@ -180,9 +201,14 @@ impl Switch {
                 mode.next = target;
             }
             let stored = store.mode.stored().filter(|_| rules.copies_check_generation);
-            let taken =
-                follows(&Name(target), stored.as_ref(), &store.copied, &mode.record(), &position);
-            if active.act == Act::Standby || !taken {
+            let taken = accepts_copy(
+                &ModelStoreId(target),
+                stored.as_ref(),
+                &store.copied,
+                &mode.record(),
+                &position,
+            );
+            if active.act == ControllerActivity::Standby || !taken {
                 continue;
             }
             let mut next = *world;
@@ -206,7 +232,7 @@ impl Switch {
         let record = source.mode;
         let stored = store.mode.stored().filter(|_| rules.copies_check_generation);
         let seen = rules.watch_first || it.watch == 0;
-        if takes_over(&Name(target), stored.as_ref(), &record.record())
+        if should_take_over(&ModelStoreId(target), stored.as_ref(), &record.record())
             && record != store.mode
             && seen
             && world.available(it.home)
@@ -242,28 +268,40 @@ impl Switch {
 
     /// Passes to `take` the steps in which controller `c` discovers the active metadata store and a
     /// switch's target store.
-    pub(super) fn look(&self, world: &World, c: u8, take: &mut dyn FnMut(Kind, Step, World)) {
+    pub(super) fn discovery_steps(
+        &self,
+        world: &World,
+        c: u8,
+        take: &mut dyn FnMut(StepKind, Step, World),
+    ) {
         let (rules, it) = (self.rules, world.controllers[c as usize]);
         let home = world.stores[it.home as usize].mode;
         let mut take = |text, store, next: World| {
             if next != *world {
-                take(Kind::Program, Step { text, controller: c, store }, next);
+                take(StepKind::Program, Step { text, controller: c, store }, next);
             }
         };
 
         // Read the `ModeRecord` of the last store that this controller saw active. It may name a
         // mode switch's target, or a store that has already taken over.
-        if it.act == Act::Standby && world.available(it.home) && home.generation >= it.generation {
+        if it.act == ControllerActivity::Standby
+            && world.available(it.home)
+            && home.generation >= it.generation
+        {
             if rules.watch_first || it.watch == 0 {
                 let mut next = *world;
                 next.controller(c).watch = u8::from(!rules.watch_first);
                 if home.serves == it.home || rules.source_stays_open {
-                    next.learn(c, Seen::Home(&home.record()));
+                    next.update_active_store(c, StoreObservation::Home(&home.record()));
                 } else {
                     let generation = home.generation.into();
-                    let hint =
-                        Hint { generation, home: Name(home.serves), target: None, ..it.hint() };
-                    next.remember(c, &hint);
+                    let hint = StoreHint {
+                        generation,
+                        home: ModelStoreId(home.serves),
+                        target: None,
+                        ..it.hint()
+                    };
+                    next.store_hint(c, &hint);
                 }
                 take("{c} reads the record of {s}", it.home, next);
             } else if it.watch == 1 {
@@ -276,26 +314,31 @@ impl Switch {
         if it.target != NONE && world.available(it.target) {
             let mode = world.stores[it.target as usize].mode;
             let mut next = *world;
-            next.learn(c, Seen::Target(&mode.record()));
+            next.update_active_store(c, StoreObservation::Target(&mode.record()));
             take("{c} sees that {s} serves, or did", it.target, next);
         }
         // Let this controller learn from the other controllers that a later mode switch or recovery
         // has activated a newer store.
-        for peer in world.controllers.iter().filter(|peer| peer.life == Life::Up) {
+        for peer in world.controllers.iter().filter(|peer| peer.life == ProcessState::Up) {
             let mut next = *world;
-            next.learn(c, Seen::Peer(&peer.hint()));
+            next.update_active_store(c, StoreObservation::Peer(&peer.hint()));
             take("{c} hears from a peer that {s} serves", peer.home, next);
         }
     }
 
     /// Passes to `take` the steps in which controller `c` wins a store's election or becomes
     /// active.
-    pub(super) fn elect(&self, world: &World, c: u8, take: &mut dyn FnMut(Kind, Step, World)) {
+    pub(super) fn election_steps(
+        &self,
+        world: &World,
+        c: u8,
+        take: &mut dyn FnMut(StepKind, Step, World),
+    ) {
         let (rules, it) = (self.rules, world.controllers[c as usize]);
         for s in (0..STORES as u8).filter(|s| world.has_open(c, *s)) {
             let store = world.stores[s as usize];
             let mut take =
-                |text, next| take(Kind::Program, Step { text, controller: c, store: s }, next);
+                |text, next| take(StepKind::Program, Step { text, controller: c, store: s }, next);
             if store.leader == NONE && world.can_elect(s) {
                 let mut next = *world;
                 let store = next.store(s);
@@ -304,27 +347,31 @@ impl Switch {
                     store.copied = Position { generation: 0, term: 0, image: 0 };
                 }
                 if s == it.home {
-                    next.stand_by(c);
+                    next.become_standby(c);
                 }
                 take("{c} is elected in {s}", next);
             }
             let serves = match (rules.mode_names_store, rules.hint_outranks_store) {
                 (false, _) => true,
-                (true, true) => it.hint().serves(store.mode.stored().as_ref()),
+                (true, true) => it.hint().is_store_serving(store.mode.stored().as_ref()),
                 (true, false) => store.mode.serves == s,
             };
             // Let a controller become active only on the metadata store recorded on its disk
             // (`home`). If either of the two rules below is disabled, allow any store that it
             // leads, including a mode switch's target.
             let at_home = s == it.home || !rules.mode_names_store || !rules.hint_outranks_store;
-            let idle = it.act == Act::Standby || it.home != s;
+            let idle = it.act == ControllerActivity::Standby || it.home != s;
             if store.leader == c && at_home && serves && idle && world.available(s) {
                 let mut next = *world;
                 let generation = store.mode.generation.into();
-                let target = (store.mode.next != NONE).then_some(Name(store.mode.next));
-                next.remember(c, &Hint { generation, home: Name(s), target, ..it.hint() });
+                let target = (store.mode.next != NONE).then_some(ModelStoreId(store.mode.next));
+                next.store_hint(
+                    c,
+                    &StoreHint { generation, home: ModelStoreId(s), target, ..it.hint() },
+                );
                 let it = next.controller(c);
-                (it.act, it.term, it.image) = (Act::Serving, store.term, store.image);
+                (it.act, it.term, it.image) =
+                    (ControllerActivity::Serving, store.term, store.image);
                 it.next = store.mode.next;
                 take("{c} loads {s} and is the active controller", next);
             }
@@ -333,24 +380,30 @@ impl Switch {
 
     /// The steps that lose ZooKeeper during or after the commit of a switch to raft, and that
     /// recover the metadata from the raft store.
-    pub(super) fn recover(&self, world: &World, take: &mut dyn FnMut(Kind, Step, World)) {
+    pub(super) fn recovery_steps(
+        &self,
+        world: &World,
+        take: &mut dyn FnMut(StepKind, Step, World),
+    ) {
         let mut take = |kind, text, next| take(kind, Step { text, controller: 0, store: 1 }, next);
         let [ensemble, copy, _] = world.stores;
         let sent = (0..CONTROLLERS as u8).any(|c| {
             let it = world.controllers[c as usize];
-            it.act == Act::Switching && it.home == ENSEMBLE && self.accepts(world, c)
+            it.act == ControllerActivity::Switching
+                && it.home == ENSEMBLE
+                && self.accepts_write(world, c)
         });
         if !world.ensemble_off
             && copy.mode.serves == ENSEMBLE
             && (sent || ensemble.mode.serves == 1)
         {
-            take(Kind::Outside, "the ensemble is lost", World { ensemble_off: true, ..*world });
+            take(StepKind::Outside, "the ensemble is lost", World { ensemble_off: true, ..*world });
         }
         if !world.ensemble_off {
             return;
         }
-        take(Kind::Outside, "the ensemble is back", World { ensemble_off: false, ..*world });
-        let all = world.controllers.iter().all(|it| it.life != Life::Down);
+        take(StepKind::Outside, "the ensemble is back", World { ensemble_off: false, ..*world });
+        let all = world.controllers.iter().all(|it| it.life != ProcessState::Down);
         let leader = (0..CONTROLLERS as u8).find(|c| *c == copy.leader && world.available(1));
         let Some(t) = leader.filter(|_| copy.mode.serves == ENSEMBLE) else { return };
         if all || !self.rules.recovery_tells_all {
@@ -361,19 +414,26 @@ impl Switch {
             next.broken = if copy.image == TORN { 7 } else { 0 };
             for c in 0..CONTROLLERS as u8 {
                 let told = c == t || self.rules.recovery_tells_all;
-                if told && world.controllers[c as usize].life == Life::Up {
+                if told && world.controllers[c as usize].life == ProcessState::Up {
                     let generation = generation.into();
                     let hint = world.controllers[c as usize].hint();
-                    next.remember(c, &Hint { generation, home: Name(1), target: None, ..hint });
+                    next.store_hint(
+                        c,
+                        &StoreHint { generation, home: ModelStoreId(1), target: None, ..hint },
+                    );
                 }
             }
-            take(Kind::Program, "a person has {s} take over", next);
+            take(StepKind::Program, "a person has {s} take over", next);
         }
     }
 
     /// Generates the faults in which a mode switch's target store loses all copied metadata, or the
     /// newest change, while its confirmations of the copy are still in transit.
-    pub(super) fn forget_copy(&self, world: &World, take: &mut dyn FnMut(Kind, Step, World)) {
+    pub(super) fn copy_loss_steps(
+        &self,
+        world: &World,
+        take: &mut dyn FnMut(StepKind, Step, World),
+    ) {
         for (store, s) in world.stores.into_iter().zip(0..) {
             if world.faults_left == 0 || store.mode.next != s {
                 continue;
@@ -384,26 +444,31 @@ impl Switch {
             let copy = next.store(s);
             (copy.leader, copy.image) = (NONE, store.image.saturating_sub(1));
             copy.copied.image = copy.image;
-            take(Kind::Outside, step("{s} is restored from a backup"), next);
+            take(StepKind::Outside, step("{s} is restored from a backup"), next);
             let copy = next.store(s);
             (copy.mode, copy.image) =
                 (ModeRecord { generation: 0, serves: NONE, next: NONE }, TORN);
             copy.copied = Position { generation: 0, term: 0, image: 0 };
-            take(Kind::Outside, step("{s} comes back empty"), next);
+            take(StepKind::Outside, step("{s} comes back empty"), next);
         }
     }
 
     /// Crashes, restarts and expired sessions.
-    pub(super) fn fail(&self, world: &World, c: u8, take: &mut dyn FnMut(Kind, Step, World)) {
+    pub(super) fn failure_steps(
+        &self,
+        world: &World,
+        c: u8,
+        take: &mut dyn FnMut(StepKind, Step, World),
+    ) {
         let it = world.controllers[c as usize];
         let mut take =
             |kind, text, s, next| take(kind, Step { text, controller: c, store: s }, next);
-        if it.life == Life::Down {
+        if it.life == ProcessState::Down {
             let mut next = *world;
-            next.controller(c).life = Life::Up;
-            take(Kind::Program, "{c} starts again", NONE, next);
+            next.controller(c).life = ProcessState::Up;
+            take(StepKind::Program, "{c} starts again", NONE, next);
         }
-        if world.faults_left == 0 || it.life != Life::Up {
+        if world.faults_left == 0 || it.life != ProcessState::Up {
             return;
         }
         let mut next = *world;
@@ -413,7 +478,7 @@ impl Switch {
                 let mut next = next;
                 next.store(s).leader = NONE;
                 take(
-                    Kind::Outside,
+                    StepKind::Outside,
                     "{c} loses its session or majority in {s}, and does not know",
                     s,
                     next,
@@ -425,16 +490,17 @@ impl Switch {
             // leader.
             store.leader = NONE;
         }
-        next.stand_by(c);
+        next.become_standby(c);
         let it = next.controller(c);
-        (it.life, it.watch) = (Life::Down, 0);
+        (it.life, it.watch) = (ProcessState::Down, 0);
         if !self.rules.hint_names_target {
             it.target = NONE;
         }
-        take(Kind::Outside, "{c} is killed", NONE, next);
-        if self.bounds.for_ever && world.controllers.iter().all(|it| it.life != Life::Gone) {
-            next.controller(c).life = Life::Gone;
-            take(Kind::Outside, "{c} is killed and never comes back", NONE, next);
+        take(StepKind::Outside, "{c} is killed", NONE, next);
+        if self.bounds.for_ever && world.controllers.iter().all(|it| it.life != ProcessState::Gone)
+        {
+            next.controller(c).life = ProcessState::Gone;
+            take(StepKind::Outside, "{c} is killed and never comes back", NONE, next);
         }
     }
 }

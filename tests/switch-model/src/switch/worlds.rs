@@ -1,7 +1,7 @@
 //! The model configurations to explore, and the mutants (variants with a safety rule disabled) that
 //! the exploration must detect.
 
-use super::{Bounds, ENSEMBLE, Rules, Switch};
+use super::{Bounds, ENSEMBLE, Rules, SwitchModel};
 use crate::explorer::Report;
 
 const ONCE: Bounds = Bounds {
@@ -98,13 +98,18 @@ const MUTANTS: [Mutant; 20] = [
 pub(crate) fn run(report: &mut Report) {
     let worlds = if report.deep { &DEEP[..] } else { &WORLDS[..] };
     for (name, bounds) in worlds {
-        report.one("switch", name, "", &Switch { bounds: *bounds, rules: Rules::new() });
+        report.check_model(
+            "switch",
+            name,
+            "",
+            &SwitchModel { bounds: *bounds, rules: Rules::new() },
+        );
     }
     if !report.deep {
         for (name, bounds, mutate, expected) in MUTANTS {
             let mut rules = Rules::new();
             mutate(&mut rules);
-            report.one("switch, mutant", name, expected, &Switch { bounds, rules });
+            report.check_model("switch, mutant", name, expected, &SwitchModel { bounds, rules });
         }
     }
 }

@@ -29,7 +29,7 @@ enum Failover {
     Stuck,
 }
 
-struct Brokers {
+struct MockBrokers {
     ports: [u16; 2],
     failover: Failover,
     /// The number of requests before the failover.
@@ -45,7 +45,7 @@ macro_rules! with {
     ($($path:ident)::+ { $($fields:tt)* }) => { $($path)::+ { $($fields)*, ..Default::default() } };
 }
 
-impl Brokers {
+impl MockBrokers {
     async fn start(failover: Failover, after: usize, is_futile: bool) -> Arc<Self> {
         let bind = async || TcpListener::bind("127.0.0.1:0").await.unwrap();
         let listeners = [bind().await, bind().await];
@@ -203,7 +203,7 @@ async fn assert_in_every_failover(
 ) {
     for failover in [Failover::Move, Failover::Crash] {
         for after in 0.. {
-            let brokers = Brokers::start(failover, after, is_futile).await;
+            let brokers = MockBrokers::start(failover, after, is_futile).await;
             let result = command(&mut brokers.client(Duration::from_secs(120)).await).await;
             let result = result.map_err(|error| format!("{error:#}"));
             assert!(is_right(&result), "{failover:?} after {after} requests: {result:?}");
@@ -280,7 +280,7 @@ async fn the_transaction_commands_survive_a_failover() {
 
 #[tokio::test]
 async fn a_failover_that_never_ends_fails_at_the_deadline_with_its_cause() {
-    let brokers = Brokers::start(Failover::Stuck, 0, false).await;
+    let brokers = MockBrokers::start(Failover::Stuck, 0, false).await;
     let mut client = brokers.client(Duration::from_secs(60)).await;
     client.wait_policy = WaitPolicy::new(Duration::from_secs(1), |_| {});
     let error = client.open_transactions(None).await.unwrap_err().to_string();

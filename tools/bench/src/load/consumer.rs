@@ -13,7 +13,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::message::Message;
 use rdkafka::{Offset, TopicPartitionList};
 
-use super::guard::Guard;
+use super::guard::SequenceChecker;
 
 const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 
@@ -22,7 +22,7 @@ const LATENCY_US_MAX: u64 = 600_000_000;
 
 /// State shared by the producer and consumer threads of one benchmark workload.
 #[derive(Debug)]
-pub(crate) struct Shared {
+pub(crate) struct SharedState {
     /// The origin of all scheduled send times.
     pub begin: Instant,
     /// Records that the consumer has seen.
@@ -36,7 +36,7 @@ pub(crate) struct Shared {
     pub cancelled: Arc<AtomicBool>,
 }
 
-impl Shared {
+impl SharedState {
     pub(crate) fn new(cancelled: Arc<AtomicBool>) -> Self {
         Self {
             begin: Instant::now(),
@@ -58,8 +58,8 @@ impl Shared {
 
 /// The consumer's results for one workload: its sequence check and its latencies.
 #[derive(Debug)]
-pub(crate) struct Received {
-    pub guard: Guard,
+pub(crate) struct ConsumerResult {
+    pub guard: SequenceChecker,
     pub latency_us: Histogram<u64>,
 }
 
@@ -81,7 +81,7 @@ pub(crate) fn settings() -> Settings {
 }
 
 /// Creates a consumer that is assigned all partitions of a topic, from the beginning.
-pub(crate) fn assigned(
+pub(crate) fn assigned_consumer(
     bootstrap: &Bootstrap,
     topic: &str,
     partitions: i32,
@@ -102,17 +102,18 @@ pub(crate) fn assigned(
 /// no record arrives for `time_limit`.
 pub(crate) fn consume(
     consumer: &BaseConsumer,
-    mut guard: Guard,
-    shared: &Shared,
+    mut guard: SequenceChecker,
+    shared: &SharedState,
     time_limit: Duration,
-) -> Result<Received> {
+) -> Result<ConsumerResult> {
     let mut latency_us = latency_histogram();
     let mut quiet_since = None;
     let mut trouble = None;
     while guard.received() < shared.expected.load(Ordering::Relaxed) && !shared.is_cancelled() {
         match consumer.poll(POLL_TIMEOUT) {
             Some(Ok(message)) => {
-                let header = guard.take(message.partition(), message.payload().unwrap_or_default());
+                let header =
+                    guard.check(message.partition(), message.payload().unwrap_or_default());
                 if let Some(header) = header
                     && header.intended_us >= shared.latency_from_us.load(Ordering::Relaxed)
                 {
@@ -137,6 +138,6 @@ pub(crate) fn consume(
         Some(error) if guard.received() == 0 => {
             Err(error).context("the consumer received no records")
         }
-        _ => Ok(Received { guard, latency_us }),
+        _ => Ok(ConsumerResult { guard, latency_us }),
     }
 }

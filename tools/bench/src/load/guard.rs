@@ -5,7 +5,7 @@ use super::payload::Header;
 
 /// Tracks the records consumed from each partition.
 #[derive(Debug)]
-pub(crate) struct Guard {
+pub(crate) struct SequenceChecker {
     run: u64,
     /// The next sequence number of each partition.
     next: Vec<u64>,
@@ -17,7 +17,7 @@ pub(crate) struct Guard {
     example: Option<String>,
 }
 
-impl Guard {
+impl SequenceChecker {
     pub(crate) fn new(run: u64, partitions: i32) -> Self {
         Self {
             run,
@@ -32,7 +32,7 @@ impl Guard {
 
     /// Checks the sequence number of the next record from `partition`. Returns the record's header,
     /// or `None` if the current workload did not produce it.
-    pub(crate) fn take(&mut self, partition: i32, value: &[u8]) -> Option<Header> {
+    pub(crate) fn check(&mut self, partition: i32, value: &[u8]) -> Option<Header> {
         let header = Header::read(value).filter(|header| header.run == self.run);
         let next = self.next.get_mut(partition as usize);
         let (Some(header), Some(next)) = (header, next) else {
@@ -64,7 +64,7 @@ impl Guard {
 
     /// Describes any lost, duplicated or reordered records, given the number that were
     /// acknowledged.
-    pub(crate) fn complaint(&self, acknowledged: u64) -> Option<String> {
+    pub(crate) fn describe_violations(&self, acknowledged: u64) -> Option<String> {
         let missing = acknowledged.saturating_sub(self.received);
         let wrong = [
             (missing, "missing"),
@@ -87,41 +87,41 @@ impl Guard {
 
 #[cfg(test)]
 mod tests {
-    use super::super::payload::Values;
+    use super::super::payload::ValueGenerator;
     use super::*;
 
-    fn after(records: &[(i32, u64)]) -> Option<String> {
-        let mut guard = Guard::new(1, 2);
+    fn violations_after(records: &[(i32, u64)]) -> Option<String> {
+        let mut guard = SequenceChecker::new(1, 2);
         for (partition, sequence) in records {
             let header = Header { run: 1, sequence: *sequence, intended_us: 5 };
-            let taken = guard.take(*partition, Values::new(32).value(0, header));
+            let taken = guard.check(*partition, ValueGenerator::new(32).value(0, header));
             assert_eq!(taken, Some(header));
         }
-        guard.complaint(3)
+        guard.describe_violations(3)
     }
 
     #[test]
-    fn partitions_are_counted_apart() {
-        assert_eq!(after(&[(0, 0), (1, 0), (0, 1)]), None);
+    fn sequences_are_tracked_per_partition() {
+        assert_eq!(violations_after(&[(0, 0), (1, 0), (0, 1)]), None);
     }
 
     #[test]
-    fn loss_repetition_and_order_are_seen() {
-        assert_eq!(after(&[(0, 0), (0, 1)]).unwrap(), "3 acknowledged, 1 missing");
-        let gap = after(&[(0, 0), (0, 2), (1, 0)]).unwrap();
+    fn lost_duplicated_and_reordered_records_are_detected() {
+        assert_eq!(violations_after(&[(0, 0), (0, 1)]).unwrap(), "3 acknowledged, 1 missing");
+        let gap = violations_after(&[(0, 0), (0, 2), (1, 0)]).unwrap();
         assert_eq!(gap, "3 acknowledged, 1 skipped (partition 0 returned sequence 2, expected 1)");
-        let again = after(&[(0, 0), (0, 0), (0, 1)]).unwrap();
+        let again = violations_after(&[(0, 0), (0, 0), (0, 1)]).unwrap();
         assert!(again.contains("1 duplicated or reordered"), "{again}");
-        let swapped = after(&[(0, 1), (0, 0), (0, 2)]).unwrap();
+        let swapped = violations_after(&[(0, 1), (0, 0), (0, 2)]).unwrap();
         assert!(swapped.contains("1 skipped, 1 duplicated or reordered"), "{swapped}");
     }
 
     #[test]
-    fn what_another_load_sent_is_nobodys() {
-        let mut guard = Guard::new(1, 1);
+    fn records_of_another_run_are_reported_as_unrecognized() {
+        let mut guard = SequenceChecker::new(1, 1);
         let other = Header { run: 2, sequence: 0, intended_us: 0 };
-        assert_eq!(guard.take(0, Values::new(32).value(0, other)), None);
-        assert_eq!(guard.take(0, b"short"), None);
-        assert_eq!(guard.complaint(0).unwrap(), "0 acknowledged, 2 unrecognized");
+        assert_eq!(guard.check(0, ValueGenerator::new(32).value(0, other)), None);
+        assert_eq!(guard.check(0, b"short"), None);
+        assert_eq!(guard.describe_violations(0).unwrap(), "0 acknowledged, 2 unrecognized");
     }
 }

@@ -20,9 +20,9 @@ use client::Bootstrap;
 use hdrhistogram::Histogram;
 
 use crate::cluster::Server;
-use crate::machine::{Meter, Usage, memory_mb};
-use crate::pages::SparePages;
-use crate::probe::{Afterwards, Topic};
+use crate::machine::{CpuMeter, CpuUsage, memory_mb};
+use crate::pages::PrefaultedPages;
+use crate::probe::{Topic, TopicCleanup};
 use crate::scenario::Compression;
 
 pub(crate) mod consumer;
@@ -30,8 +30,8 @@ mod guard;
 pub(crate) mod payload;
 pub(crate) mod producer;
 
-use consumer::{Received, Shared};
-use guard::Guard;
+use consumer::{ConsumerResult, SharedState};
+use guard::SequenceChecker;
 use producer::Producer;
 
 /// The default partition count of a load's topic.
@@ -50,9 +50,8 @@ const OPENING_TIMEOUT: Duration = Duration::from_secs(60);
 /// The initial period of a fixed-rate load that is excluded from the latencies.
 const LATENCY_SKIPPED: Duration = Duration::from_secs(2);
 
-/// How fast records are sent.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Pace {
+pub(crate) enum SendRate {
     /// Unthrottled.
     FlatOut,
     /// At a fixed rate, regardless of the cluster's response times (open loop).
@@ -79,7 +78,7 @@ pub(crate) struct Load {
     pub value_bytes: usize,
     pub partitions: i32,
     pub compression: Compression,
-    pub pace: Pace,
+    pub pace: SendRate,
     pub batching: Batching,
     /// The interval between transaction commits. Zero commits each record, and `None` disables
     /// transactions.
@@ -90,24 +89,24 @@ pub(crate) struct Load {
     pub seconds_max: u64,
     /// Topic configs for this workload, in addition to those that all benchmark topics have.
     pub topic_settings: &'static [(&'static str, &'static str)],
-    pub afterwards: Afterwards,
+    pub afterwards: TopicCleanup,
 }
 
 /// The results and resource usage of one load.
 #[derive(Debug)]
-pub(crate) struct Outcome {
+pub(crate) struct LoadResult {
     /// The number of records that were acknowledged and consumed during the measurement.
     pub records: u64,
     pub bytes: u64,
     pub commits: u64,
-    pub usage: Usage,
+    pub usage: CpuUsage,
     /// The memory in MB at the end of the workload, as (brokers and controllers, ZooKeeper).
     pub memory_mb: (f64, f64),
     /// End-to-end latency from the scheduled send time. Empty for an unthrottled load.
     pub latency_us: Histogram<u64>,
     /// Latency from the scheduled send time to the acknowledgement.
     pub acknowledgement_us: Histogram<u64>,
-    /// The run ID in this load's records, which [`Load::read_again`] needs to verify them.
+    /// The run ID in this load's records, which [`Load::measure_reread`] needs to verify them.
     run: u64,
 }
 
@@ -140,42 +139,47 @@ impl Load {
     }
 
     /// Runs the load on a new topic.
-    pub(crate) async fn run(&self, bootstrap: &Bootstrap, servers: Vec<Server>) -> Result<Outcome> {
+    pub(crate) async fn run(
+        &self,
+        bootstrap: &Bootstrap,
+        servers: Vec<Server>,
+    ) -> Result<LoadResult> {
         let topic = self.create_topic(bootstrap).await?;
-        write_back().await?;
+        flush_dirty_pages().await?;
         let outcome = self.run_on(&topic, servers).await;
-        let left = topic.leave(self.afterwards).await;
+        let left = topic.clean_up(self.afterwards).await;
         let outcome = outcome?;
         left.map(|()| outcome)
     }
 
     pub(crate) async fn create_topic(&self, bootstrap: &Bootstrap) -> Result<Topic> {
-        Topic::create(bootstrap, &name(), self.partitions, self.topic_settings).await
+        Topic::create(bootstrap, &unique_topic_name(), self.partitions, self.topic_settings).await
     }
 
     /// Runs the load on an empty topic.
-    pub(crate) async fn run_on(&self, topic: &Topic, servers: Vec<Server>) -> Result<Outcome> {
+    pub(crate) async fn run_on(&self, topic: &Topic, servers: Vec<Server>) -> Result<LoadResult> {
         let load = *self;
         topic
-            .use_it(move |bootstrap, topic, cancelled| {
+            .run_blocking(move |bootstrap, topic, cancelled| {
                 load.measure(bootstrap, topic, servers, cancelled)
             })
             .await
     }
 
     /// Measures a new consumer that reads everything that this load has written.
-    pub(crate) async fn read_again(
+    pub(crate) async fn measure_reread(
         &self,
         topic: &Topic,
-        written: &Outcome,
+        written: &LoadResult,
         servers: Vec<Server>,
-    ) -> Result<Usage> {
+    ) -> Result<CpuUsage> {
         let (partitions, run) = (self.partitions, written.run);
         let records = written.records + partitions as u64;
-        let read = topic.use_it(move |bootstrap, topic, cancelled| {
-            let shared = Arc::new(Shared::new(cancelled));
-            let meter = Meter::start(servers)?;
-            Reader::start(bootstrap, topic, partitions, run, &shared)?.finish(records, &shared)?;
+        let read = topic.run_blocking(move |bootstrap, topic, cancelled| {
+            let shared = Arc::new(SharedState::new(cancelled));
+            let meter = CpuMeter::start(servers)?;
+            ConsumerThread::start(bootstrap, topic, partitions, run, &shared)?
+                .finish(records, &shared)?;
             meter.read()
         });
         read.await
@@ -187,33 +191,34 @@ impl Load {
         topic: &str,
         servers: Vec<Server>,
         cancelled: Arc<AtomicBool>,
-    ) -> Result<Outcome> {
+    ) -> Result<LoadResult> {
         let bytes = self.records_max.checked_mul(self.value_bytes as u64);
         // Pre-fault memory for the brokers' page cache, to keep page faults out of the measurement.
         // `bytes` is `None` for a workload without a record limit, which gets no such memory.
-        let mut pages = SparePages::new(bytes.unwrap_or(0)).context("cannot reserve memory")?;
-        let run = new_run();
-        let shared = Arc::new(Shared::new(cancelled));
-        let reader = Reader::start(bootstrap, topic, self.partitions, run, &shared)?;
+        let mut pages =
+            PrefaultedPages::new(bytes.unwrap_or(0)).context("cannot reserve memory")?;
+        let run = new_run_id();
+        let shared = Arc::new(SharedState::new(cancelled));
+        let reader = ConsumerThread::start(bootstrap, topic, self.partitions, run, &shared)?;
         let mut producer = Producer::new(self, bootstrap, topic, run)?;
-        producer.send_one_to_each(&shared)?;
+        producer.send_to_each_partition(&shared)?;
         producer.flush(&shared)?;
         reader.wait_for(producer.sent(), &shared)?;
 
         let (opening, opening_commits) = (producer.sent(), producer.commits());
-        if let Pace::PerSecond(_) = self.pace {
+        if let SendRate::PerSecond(_) = self.pace {
             let from_us = shared.now_us() + LATENCY_SKIPPED.as_micros() as u64;
             shared.latency_from_us.store(from_us, Ordering::Relaxed);
-            producer.time_acknowledgements(&shared);
+            producer.record_ack_latencies(&shared);
         }
-        let meter = Meter::start(servers.clone())?;
+        let meter = CpuMeter::start(servers.clone())?;
         producer.send_load(self, &mut pages, &shared)?;
         let memory_mb = memory_mb(&servers)?;
         producer.flush(&shared)?;
         let received = reader.finish(producer.sent(), &shared)?;
         let usage = meter.read()?;
         let records = producer.sent() - opening;
-        Ok(Outcome {
+        Ok(LoadResult {
             records,
             bytes: records * self.value_bytes as u64,
             commits: producer.commits() - opening_commits,
@@ -226,26 +231,25 @@ impl Load {
     }
 }
 
-/// A consumer that reads in a thread of its own.
-pub(crate) struct Reader {
-    result: mpsc::Receiver<Result<Received>>,
+pub(crate) struct ConsumerThread {
+    result: mpsc::Receiver<Result<ConsumerResult>>,
 }
 
-impl Reader {
+impl ConsumerThread {
     pub(crate) fn start(
         bootstrap: &Bootstrap,
         topic: &str,
         partitions: i32,
         run: u64,
-        shared: &Arc<Shared>,
+        shared: &Arc<SharedState>,
     ) -> Result<Self> {
-        let consumer = consumer::assigned(bootstrap, topic, partitions)?;
+        let consumer = consumer::assigned_consumer(bootstrap, topic, partitions)?;
         let (sender, result) = mpsc::sync_channel(1);
         let shared = Arc::clone(shared);
         thread::Builder::new()
             .name("consumer".into())
             .spawn(move || {
-                let guard = Guard::new(run, partitions);
+                let guard = SequenceChecker::new(run, partitions);
                 let received = consumer::consume(&consumer, guard, &shared, CONSUMER_TIMEOUT);
                 // Ignore a send error: the receiver is gone if the load was cancelled.
                 let _ = sender.send(received);
@@ -255,7 +259,7 @@ impl Reader {
     }
 
     /// Waits until the consumer has received this many records.
-    fn wait_for(&self, records: u64, shared: &Shared) -> Result<()> {
+    fn wait_for(&self, records: u64, shared: &SharedState) -> Result<()> {
         let deadline = Instant::now() + OPENING_TIMEOUT;
         while shared.received.load(Ordering::Relaxed) < records {
             if Instant::now() > deadline {
@@ -272,13 +276,13 @@ impl Reader {
 
     /// Waits until the consumer has read `records` records. Fails if any were lost, duplicated or
     /// reordered.
-    pub(crate) fn finish(self, records: u64, shared: &Shared) -> Result<Received> {
+    pub(crate) fn finish(self, records: u64, shared: &SharedState) -> Result<ConsumerResult> {
         shared.expected.store(records, Ordering::Relaxed);
         let received = self.result.recv().map_err(|_| anyhow!("the consumer crashed"))??;
         if shared.is_cancelled() {
             bail!("interrupted");
         }
-        match received.guard.complaint(records) {
+        match received.guard.describe_violations(records) {
             Some(complaint) => bail!("record verification failed: {complaint}"),
             None => Ok(received),
         }
@@ -291,18 +295,18 @@ pub(crate) fn quantile_ms(latency_us: &Histogram<u64>, quantile: f64) -> f64 {
 
 /// Flushes all dirty pages to disk, so that writeback from an earlier workload does not affect the
 /// next measurement.
-pub(crate) async fn write_back() -> Result<()> {
+pub(crate) async fn flush_dirty_pages() -> Result<()> {
     Ok(tokio::task::spawn_blocking(rustix::fs::sync).await?)
 }
 
 /// A topic name that is unique within this process.
-pub(crate) fn name() -> String {
+pub(crate) fn unique_topic_name() -> String {
     static NUMBER: AtomicU32 = AtomicU32::new(0);
     format!("bench-{}", NUMBER.fetch_add(1, Ordering::Relaxed))
 }
 
 /// A run ID that is unique within this process.
-pub(crate) fn new_run() -> u64 {
+pub(crate) fn new_run_id() -> u64 {
     static NUMBER: AtomicU64 = AtomicU64::new(1);
     NUMBER.fetch_add(1, Ordering::Relaxed)
 }

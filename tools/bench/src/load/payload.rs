@@ -32,12 +32,12 @@ impl Header {
 
 /// Generates record values of a fixed size.
 #[derive(Debug)]
-pub(crate) struct Values {
+pub(crate) struct ValueGenerator {
     texts: Vec<u8>,
     value: Vec<u8>,
 }
 
-impl Values {
+impl ValueGenerator {
     /// Creates a generator of values of `value_bytes` bytes. The generated JSON is deterministic.
     pub(crate) fn new(value_bytes: usize) -> Self {
         assert!(value_bytes > HEADER_BYTES, "a record has room for its header");
@@ -45,7 +45,7 @@ impl Values {
         let text_bytes = value_bytes - HEADER_BYTES;
         let mut texts = Vec::with_capacity(TEXTS * text_bytes);
         for _ in 0..TEXTS {
-            let mut text = event(&mut random, text_bytes);
+            let mut text = json_event(&mut random, text_bytes);
             text.truncate(text_bytes);
             texts.extend_from_slice(text.as_bytes());
         }
@@ -65,7 +65,7 @@ impl Values {
 }
 
 /// At least `bytes` of JSON. About half is random, for a realistic compression ratio.
-fn event(random: &mut Random, bytes: usize) -> String {
+fn json_event(random: &mut Random, bytes: usize) -> String {
     const ACTIONS: [&str; 4] = ["page_view", "add_to_cart", "checkout", "search"];
     const PLACES: [&str; 4] = ["Lisbon", "Nairobi", "Osaka", "Valparaiso"];
     let mut text = String::with_capacity(bytes + 256);
@@ -111,7 +111,7 @@ mod tests {
     #[test]
     fn values_have_their_size_and_their_header() {
         for bytes in [25, 100, 1024] {
-            let mut values = Values::new(bytes);
+            let mut values = ValueGenerator::new(bytes);
             let header = Header { run: 7, sequence: 3, intended_us: 99 };
             let value = values.value(2_000, header);
             assert_eq!(value.len(), bytes);
@@ -121,8 +121,8 @@ mod tests {
     }
 
     #[test]
-    fn neighbours_differ() {
-        let mut values = Values::new(1024);
+    fn nearby_records_have_different_values() {
+        let mut values = ValueGenerator::new(1024);
         let header = Header { run: 0, sequence: 0, intended_us: 0 };
         let first = values.value(0, header).to_vec();
         assert_ne!(values.value(16, header), first);

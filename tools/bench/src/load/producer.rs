@@ -16,10 +16,10 @@ use rdkafka::producer::{
 };
 use rdkafka::{ClientContext, Message};
 
-use super::consumer::{Shared, latency_histogram};
-use super::payload::{Header, Values};
-use super::{Load, Pace};
-use crate::pages::SparePages;
+use super::consumer::{SharedState, latency_histogram};
+use super::payload::{Header, ValueGenerator};
+use super::{Load, SendRate};
+use crate::pages::PrefaultedPages;
 
 /// The number of records between two checks of the delivery reports and the clock.
 const RECORDS_BETWEEN_LOOKS: u64 = 64;
@@ -36,17 +36,17 @@ const PAUSE: Duration = Duration::from_micros(500);
 
 /// Counts the delivery reports.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Deliveries(Arc<Counts>);
+pub(crate) struct DeliveryContext(Arc<DeliveryCounts>);
 
 #[derive(Debug, Default)]
-struct Counts {
+struct DeliveryCounts {
     acknowledged: AtomicU64,
     failed: AtomicU64,
     first_failure: OnceLock<String>,
-    latencies: OnceLock<(Arc<Shared>, Mutex<Histogram<u64>>)>,
+    latencies: OnceLock<(Arc<SharedState>, Mutex<Histogram<u64>>)>,
 }
 
-impl Counts {
+impl DeliveryCounts {
     fn record_latency(&self, message: &impl Message) {
         if let Some((shared, latencies)) = self.latencies.get()
             && let Some(header) = message.payload().and_then(Header::read)
@@ -58,9 +58,9 @@ impl Counts {
     }
 }
 
-impl ClientContext for Deliveries {}
+impl ClientContext for DeliveryContext {}
 
-impl ProducerContext for Deliveries {
+impl ProducerContext for DeliveryContext {
     type DeliveryOpaque = ();
 
     fn delivery(&self, result: &DeliveryResult<'_>, (): ()) {
@@ -77,18 +77,18 @@ impl ProducerContext for Deliveries {
     }
 }
 
-impl Deliveries {
+impl DeliveryContext {
     /// Processes the delivery reports that have arrived, or sleeps for `pause` if there are none.
     /// Polling with a timeout instead would busy-wait for the last millisecond and take a core from
     /// the cluster.
-    fn take_or_pause(&self, producer: &BaseProducer<Self>, pause: Duration) {
-        if !self.take(producer) {
+    fn poll_or_sleep(&self, producer: &BaseProducer<Self>, pause: Duration) {
+        if !self.poll_reports(producer) {
             thread::sleep(pause);
         }
     }
 
     /// Polls all pending delivery reports. Returns whether any record was acknowledged.
-    fn take(&self, producer: &BaseProducer<Self>) -> bool {
+    fn poll_reports(&self, producer: &BaseProducer<Self>) -> bool {
         let acknowledged = || self.0.acknowledged.load(Ordering::Relaxed);
         let first = acknowledged();
         loop {
@@ -101,7 +101,7 @@ impl Deliveries {
     }
 
     /// Fails if a delivery has failed or the load was cancelled.
-    fn check(&self, sent: u64, shared: &Shared) -> Result<()> {
+    fn check(&self, sent: u64, shared: &SharedState) -> Result<()> {
         if shared.is_cancelled() {
             bail!("interrupted");
         }
@@ -117,12 +117,12 @@ impl Deliveries {
 
 /// The benchmark's librdkafka producer, with its counts of sent records and commits.
 pub(crate) struct Producer {
-    producer: BaseProducer<Deliveries>,
-    deliveries: Deliveries,
+    producer: BaseProducer<DeliveryContext>,
+    deliveries: DeliveryContext,
     topic: String,
     partitions: u64,
     run: u64,
-    values: Values,
+    values: ValueGenerator,
     sent: u64,
     is_transactional: bool,
     commits: u64,
@@ -150,8 +150,8 @@ pub(crate) fn settings(load: &Load) -> Settings {
 
 impl Producer {
     pub(crate) fn new(load: &Load, bootstrap: &Bootstrap, topic: &str, run: u64) -> Result<Self> {
-        let deliveries = Deliveries::default();
-        let producer: BaseProducer<Deliveries> = client::config(bootstrap, &settings(load))
+        let deliveries = DeliveryContext::default();
+        let producer: BaseProducer<DeliveryContext> = client::config(bootstrap, &settings(load))
             .create_with_context(deliveries.clone())
             .context("cannot create a Kafka producer")?;
         let is_transactional = load.commit_interval.is_some();
@@ -169,13 +169,13 @@ impl Producer {
             topic: topic.to_owned(),
             partitions: load.partitions as u64,
             run,
-            values: Values::new(load.value_bytes),
+            values: ValueGenerator::new(load.value_bytes),
             sent: 0,
         })
     }
 
-    /// Switches to another topic and resets the counters. Call it after [`Self::settle`].
-    pub(crate) fn turn_to(&mut self, topic: &str, partitions: i32) {
+    /// Switches to another topic and resets the counters. Call it after [`Self::wait_for_deliveries`].
+    pub(crate) fn switch_topic(&mut self, topic: &str, partitions: i32) {
         self.topic = topic.to_owned();
         self.partitions = partitions as u64;
         self.sent = 0;
@@ -193,7 +193,7 @@ impl Producer {
 
     /// Starts recording acknowledgement latencies. Delivery reports are polled when the next record
     /// is due, so each latency includes up to one send interval.
-    pub(crate) fn time_acknowledgements(&self, shared: &Arc<Shared>) {
+    pub(crate) fn record_ack_latencies(&self, shared: &Arc<SharedState>) {
         self.deliveries
             .0
             .latencies
@@ -205,8 +205,7 @@ impl Producer {
         latencies.map_or_else(latency_histogram, |(_, it)| locks::strict::lock(it).clone())
     }
 
-    /// Sends one record to every partition.
-    pub(crate) fn send_one_to_each(&mut self, shared: &Shared) -> Result<()> {
+    pub(crate) fn send_to_each_partition(&mut self, shared: &SharedState) -> Result<()> {
         for _ in 0..self.partitions {
             self.send(shared.now_us(), shared)?;
         }
@@ -217,25 +216,25 @@ impl Producer {
     pub(crate) fn send_load(
         &mut self,
         load: &Load,
-        pages: &mut SparePages,
-        shared: &Shared,
+        pages: &mut PrefaultedPages,
+        shared: &SharedState,
     ) -> Result<()> {
         let limit = Duration::from_secs(load.seconds_max);
         match load.pace {
-            Pace::FlatOut => self.flat_out(load, limit, pages, shared),
-            Pace::PerSecond(rate) => {
+            SendRate::FlatOut => self.send_unthrottled(load, limit, pages, shared),
+            SendRate::PerSecond(rate) => {
                 let records = load.records_max.min(u64::from(rate) * load.seconds_max);
-                self.on_schedule(rate, records, shared)
+                self.send_at_fixed_rate(rate, records, shared)
             }
         }
     }
 
-    fn flat_out(
+    fn send_unthrottled(
         &mut self,
         load: &Load,
         limit: Duration,
-        pages: &mut SparePages,
-        shared: &Shared,
+        pages: &mut PrefaultedPages,
+        shared: &SharedState,
     ) -> Result<()> {
         let begin = Instant::now();
         let mut last_commit = begin;
@@ -266,7 +265,7 @@ impl Producer {
 
     /// Sends at a fixed rate. A record that is sent late still carries its scheduled send time, so
     /// that latencies do not suffer from coordinated omission.
-    fn on_schedule(&mut self, rate: u32, records: u64, shared: &Shared) -> Result<()> {
+    fn send_at_fixed_rate(&mut self, rate: u32, records: u64, shared: &SharedState) -> Result<()> {
         let interval_us = 1e6 / f64::from(rate);
         let first_us = shared.now_us() as f64;
         for number in 0..records {
@@ -276,7 +275,7 @@ impl Producer {
                 if now_us >= intended_us {
                     break;
                 }
-                self.deliveries.take(&self.producer);
+                self.deliveries.poll_reports(&self.producer);
                 thread::sleep(Duration::from_micros(intended_us - now_us).min(SLEEP_MAX));
             }
             self.send(intended_us, shared)?;
@@ -284,7 +283,7 @@ impl Producer {
         Ok(())
     }
 
-    fn send(&mut self, intended_us: u64, shared: &Shared) -> Result<()> {
+    fn send(&mut self, intended_us: u64, shared: &SharedState) -> Result<()> {
         let partition = (self.sent % self.partitions) as i32;
         let sequence = self.sent / self.partitions;
         let header = Header { run: self.run, sequence, intended_us };
@@ -297,7 +296,7 @@ impl Producer {
                 Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), back)) => {
                     record = back;
                     self.deliveries.check(self.sent, shared)?;
-                    self.deliveries.take_or_pause(&self.producer, PAUSE);
+                    self.deliveries.poll_or_sleep(&self.producer, PAUSE);
                 }
                 Err((error, _)) => return Err(error).context("cannot send a record"),
             }
@@ -308,14 +307,14 @@ impl Producer {
 
     /// Makes all records visible: waits for their acknowledgements, and commits if there is a
     /// transaction.
-    pub(crate) fn flush(&mut self, shared: &Shared) -> Result<()> {
+    pub(crate) fn flush(&mut self, shared: &SharedState) -> Result<()> {
         if !self.is_transactional {
-            return self.settle(shared);
+            return self.wait_for_deliveries(shared);
         }
         while self.producer.in_flight_count() > 0 && !shared.is_cancelled() {
-            self.deliveries.take_or_pause(&self.producer, COMMIT_POLL_INTERVAL);
+            self.deliveries.poll_or_sleep(&self.producer, COMMIT_POLL_INTERVAL);
         }
-        self.settle(shared)?;
+        self.wait_for_deliveries(shared)?;
         self.producer
             .commit_transaction(super::DELIVERY_TIMEOUT)
             .context("cannot commit a transaction")?;
@@ -324,12 +323,12 @@ impl Producer {
     }
 
     /// Waits for the delivery reports of all sent records. Any failed delivery is an error.
-    pub(crate) fn settle(&self, shared: &Shared) -> Result<()> {
+    pub(crate) fn wait_for_deliveries(&self, shared: &SharedState) -> Result<()> {
         let counts = &self.deliveries.0;
         // This loop needs no deadline: librdkafka fails a record after its delivery timeout.
         while counts.acknowledged.load(Ordering::Relaxed) < self.sent {
             self.deliveries.check(self.sent, shared)?;
-            self.deliveries.take_or_pause(&self.producer, PAUSE);
+            self.deliveries.poll_or_sleep(&self.producer, PAUSE);
         }
         self.deliveries.check(self.sent, shared)
     }

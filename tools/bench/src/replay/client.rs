@@ -11,7 +11,7 @@ use kafka::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduc
 use kafka::{ErrorCode, Request, Str};
 use records::{BatchBuilder, BatchHeader, batches};
 
-use crate::load::payload::{Header, Values};
+use crate::load::payload::{Header, ValueGenerator};
 
 /// The API version of Produce and Fetch requests. Every benchmarked system supports it.
 const VERSION: i16 = 11;
@@ -28,7 +28,7 @@ pub(super) struct Batch {
 
 impl Batch {
     pub(super) fn new(value_bytes: usize, records: u64) -> Result<Self> {
-        let (mut builder, mut values) = (BatchBuilder::new(0), Values::new(value_bytes));
+        let (mut builder, mut values) = (BatchBuilder::new(0), ValueGenerator::new(value_bytes));
         let now_ms = std::time::UNIX_EPOCH.elapsed()?.as_millis() as i64;
         for sequence in 0..records {
             let value = values.value(sequence, Header { run: 0, sequence, intended_us: 0 });

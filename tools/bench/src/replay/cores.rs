@@ -5,13 +5,13 @@ use rustix::io::Errno;
 use rustix::thread::{CpuSet, Pid, sched_getaffinity, sched_setaffinity};
 
 #[derive(Clone, Copy)]
-pub(super) struct Cores {
+pub(super) struct CoreAllocation {
     all: CpuSet,
     servers: CpuSet,
     client: CpuSet,
 }
 
-impl Cores {
+impl CoreAllocation {
     /// Gives half of the cores to the servers and half to the client. A single core is shared.
     pub(super) fn divide() -> Result<Self> {
         let all = sched_getaffinity(None).context("cannot read the CPU affinity")?;
@@ -30,7 +30,7 @@ impl Cores {
         Self { all, servers, client }
     }
 
-    pub(super) fn of_servers(&self) -> usize {
+    pub(super) fn server_core_count(&self) -> usize {
         self.servers.count() as usize
     }
 
@@ -49,8 +49,7 @@ impl Cores {
         Ok(())
     }
 
-    /// Runs `work` with the calling thread pinned to the client cores.
-    pub(super) fn as_client<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
+    pub(super) fn run_on_client_cores<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         sched_setaffinity(None, &self.client).context("cannot pin the client")?;
         let result = work();
         sched_setaffinity(None, &self.all).context("cannot unpin the client")?;
@@ -71,10 +70,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_hardware_threads_of_a_core_stay_on_one_side() {
+    fn client_and_servers_do_not_share_a_physical_core() {
         let mut all = CpuSet::new();
         (0..8).for_each(|it| all.set(it));
-        let cores = Cores::divide_by(all, |cpu| cpu % 4);
+        let cores = CoreAllocation::divide_by(all, |cpu| cpu % 4);
         let listed = |set: CpuSet| Vec::from_iter((0..8).filter(|it| set.is_set(*it)));
         assert_eq!(listed(cores.client), [0, 1, 4, 5]);
         assert_eq!(listed(cores.servers), [2, 3, 6, 7]);

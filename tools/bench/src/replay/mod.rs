@@ -14,14 +14,14 @@ use anyhow::Result;
 use tokio::task::JoinSet;
 
 use self::client::{Assignment, Batch, Limit};
-use self::cores::Cores;
+use self::cores::CoreAllocation;
 use self::topic::Topic;
 use crate::cluster::Cluster;
-use crate::machine::{Meter, Usage, tick_s};
-use crate::pages::{BYTES_PER_SENT_BYTE, SparePages};
-use crate::probe::Afterwards;
-use crate::scenario::{Metric, Replay};
-use crate::workload::{Measured, Sizes};
+use crate::machine::{CpuMeter, CpuUsage, tick_s};
+use crate::pages::{BYTES_PER_SENT_BYTE, PrefaultedPages};
+use crate::probe::TopicCleanup;
+use crate::scenario::{Metric, ReplayWorkload};
+use crate::workload::{Measurement, WorkloadSizes};
 
 pub(crate) const METHOD: &str = "\
 The `replay-*` scenarios:
@@ -60,11 +60,11 @@ const RESUME_TIME: Duration = Duration::from_secs(5);
 pub(crate) async fn start(
     cluster: &mut dyn Cluster,
     brokers: i32,
-    kinds: &[Replay],
+    kinds: &[ReplayWorkload],
     warm_up_s: u64,
 ) -> Result<Vec<String>> {
-    let cores = Cores::divide()?;
-    let settings = cluster.launch_tuned(brokers, cores.of_servers()).await?;
+    let cores = CoreAllocation::divide()?;
+    let settings = cluster.launch_tuned(brokers, cores.server_core_count()).await?;
     topic::wait_for_brokers(&cluster.bootstrap()?, brokers).await?;
     // Warm up before pinning the servers, so that a JIT compiler can also use the client's cores.
     let seconds = if brokers == 1 { warm_up_s * kinds.len() as u64 / 5 } else { warm_up_s };
@@ -72,7 +72,7 @@ pub(crate) async fn start(
     let load_s = (warm_up_s / 30).clamp(1, 5) * brokers as u64;
     while Instant::now() < end {
         for kind in kinds {
-            let sizes = Sizes { requests_s: 2 * load_s, ..Sizes::WAKE_UP };
+            let sizes = WorkloadSizes { requests_s: 2 * load_s, ..WorkloadSizes::WAKE_UP };
             run(cluster, *kind, brokers as i16, sizes).await?;
         }
     }
@@ -81,24 +81,30 @@ pub(crate) async fn start(
 }
 
 /// Resumes a paused cluster, and runs the load of `kind` once without measuring it.
-pub(crate) async fn resume(cluster: &mut dyn Cluster, kind: Replay) -> Result<()> {
+pub(crate) async fn resume(cluster: &mut dyn Cluster, kind: ReplayWorkload) -> Result<()> {
     cluster.resume().await?;
     tokio::time::sleep(RESUME_TIME).await;
     topic::wait_for_brokers(&cluster.bootstrap()?, kind.brokers()).await?;
-    run(cluster, kind, kind.brokers() as i16, Sizes { requests_s: 10, ..Sizes::WAKE_UP }).await?;
+    run(
+        cluster,
+        kind,
+        kind.brokers() as i16,
+        WorkloadSizes { requests_s: 10, ..WorkloadSizes::WAKE_UP },
+    )
+    .await?;
     tokio::time::sleep(DELETION_TIME).await;
     Ok(())
 }
 
 pub(crate) async fn measure(
     cluster: &mut dyn Cluster,
-    kind: Replay,
-    sizes: Sizes,
-) -> Result<Measured> {
+    kind: ReplayWorkload,
+    sizes: WorkloadSizes,
+) -> Result<Measurement> {
     let replicas = kind.brokers() as i16;
-    let is_bulk = !matches!(kind, Replay::Requests | Replay::Replication);
+    let is_bulk = !matches!(kind, ReplayWorkload::Requests | ReplayWorkload::Replication);
     let Outcome { mut records, mut bytes, mut usage } = run(cluster, kind, replicas, sizes).await?;
-    if is_bulk && sizes.throughput_records == Sizes::FULL.throughput_records {
+    if is_bulk && sizes.throughput_records == WorkloadSizes::FULL.throughput_records {
         for _ in 1..BULK_TOPICS {
             let next = run(cluster, kind, replicas, sizes).await?;
             records += next.records;
@@ -107,21 +113,25 @@ pub(crate) async fn measure(
         }
     }
     let rate = |name, unit, target, amount: f64| {
-        (Metric::higher(name, unit).times_better(target).data_plane(), amount / usage.wall_s)
+        (
+            Metric::higher_is_better(name, unit).times_better(target).data_plane(),
+            amount / usage.wall_s,
+        )
     };
-    let per_gb = (Metric::lower("server CPU per GB", "CPU s"), usage.servers_s * 1e9 / bytes);
+    let per_gb =
+        (Metric::lower_is_better("server CPU per GB", "CPU s"), usage.servers_s * 1e9 / bytes);
     let each_us = usage.servers_s * 1e6 / records;
-    let each = (Metric::lower("server CPU each", "us"), each_us);
+    let each = (Metric::lower_is_better("server CPU each", "us"), each_us);
     let mut values = match kind {
-        Replay::CatchUp => vec![rate("throughput", "MB/s", 1.1, bytes / 1e6), per_gb],
-        Replay::Throughput => vec![rate("throughput", "MB/s", 2.5, bytes / 1e6), per_gb],
-        Replay::SmallRecords => vec![rate("records", "/s", 3.0, records), each],
-        Replay::Requests => vec![rate("requests", "/s", 15.0, records), each],
-        Replay::Replication => {
+        ReplayWorkload::CatchUp => vec![rate("throughput", "MB/s", 1.1, bytes / 1e6), per_gb],
+        ReplayWorkload::Throughput => vec![rate("throughput", "MB/s", 2.5, bytes / 1e6), per_gb],
+        ReplayWorkload::SmallRecords => vec![rate("records", "/s", 3.0, records), each],
+        ReplayWorkload::Requests => vec![rate("requests", "/s", 15.0, records), each],
+        ReplayWorkload::Replication => {
             let single = run(cluster, kind, 1, sizes).await?;
-            let multiple = Metric::lower("multiple of the CPU with one replica", "times");
+            let multiple = Metric::lower_is_better("multiple of the CPU with one replica", "times");
             vec![
-                (Metric::higher("requests", "/s"), records / usage.wall_s),
+                (Metric::higher_is_better("requests", "/s"), records / usage.wall_s),
                 each,
                 (
                     multiple.no_worse_than(3.0),
@@ -132,55 +142,56 @@ pub(crate) async fn measure(
     };
     let client_s = usage.client_s.max(tick_s());
     values.push(match kind {
-        Replay::CatchUp | Replay::Throughput => {
-            (Metric::lower("client CPU per GB", "CPU s"), client_s * 1e9 / bytes)
+        ReplayWorkload::CatchUp | ReplayWorkload::Throughput => {
+            (Metric::lower_is_better("client CPU per GB", "CPU s"), client_s * 1e9 / bytes)
         }
-        _ => (Metric::lower("client CPU each", "us"), client_s * 1e6 / records),
+        _ => (Metric::lower_is_better("client CPU each", "us"), client_s * 1e6 / records),
     });
-    Ok(Measured::new(&usage, values))
+    Ok(Measurement::new(&usage, values))
 }
 
 struct Outcome {
     records: f64,
     /// The total size of the record values.
     bytes: f64,
-    usage: Usage,
+    usage: CpuUsage,
 }
 
 async fn run(
     cluster: &mut dyn Cluster,
-    kind: Replay,
+    kind: ReplayWorkload,
     replicas: i16,
-    sizes: Sizes,
+    sizes: WorkloadSizes,
 ) -> Result<Outcome> {
     let (value_bytes, batch_records, seconds) = match kind {
-        Replay::CatchUp | Replay::Throughput => (1024, 128, sizes.seconds_max),
-        Replay::SmallRecords => (100, 1000, sizes.seconds_max),
-        Replay::Requests | Replay::Replication => (100, 1, sizes.requests_s / 2),
+        ReplayWorkload::CatchUp | ReplayWorkload::Throughput => (1024, 128, sizes.seconds_max),
+        ReplayWorkload::SmallRecords => (100, 1000, sizes.seconds_max),
+        ReplayWorkload::Requests | ReplayWorkload::Replication => (100, 1, sizes.requests_s / 2),
     };
     let batch = Batch::new(value_bytes, batch_records)?;
     let (topic, assignments) = Topic::create(&cluster.bootstrap()?, replicas).await?;
     let bytes = sizes.throughput_records * 1024 / assignments.len() as u64;
     let mut writers = Vec::new();
     for assignment in assignments {
-        let (mut pages, batch) = (SparePages::new(bytes / BYTES_PER_SENT_BYTE)?, batch.clone());
+        let (mut pages, batch) =
+            (PrefaultedPages::new(bytes / BYTES_PER_SENT_BYTE)?, batch.clone());
         let limit = Limit { bytes, time: Duration::from_secs(seconds) };
         let release = move |sent| pages.release(sent * replicas as u64 / BYTES_PER_SENT_BYTE);
         writers.push(move || assignment.produce(&batch, limit, release));
     }
-    let (mut assignments, mut usage) = metered(cluster, writers).await?;
+    let (mut assignments, mut usage) = run_metered(cluster, writers).await?;
     let mut passes = 1;
-    if kind == Replay::CatchUp {
+    if kind == ReplayWorkload::CatchUp {
         let reader = |assignment: Assignment| {
             let batch = batch.clone();
             move || (0..READ_PASSES).try_for_each(|_| assignment.fetch(&batch)).map(|()| assignment)
         };
         (assignments, usage) =
-            metered(cluster, assignments.into_iter().map(reader).collect()).await?;
+            run_metered(cluster, assignments.into_iter().map(reader).collect()).await?;
         passes = READ_PASSES;
     }
     topic.delete().await?;
-    if matches!(sizes.afterwards, Afterwards::Delete) {
+    if matches!(sizes.afterwards, TopicCleanup::Delete) {
         tokio::time::sleep(DELETION_TIME).await;
     }
     let records = (assignments.iter().map(Assignment::records).sum::<u64>() * passes) as f64;
@@ -188,16 +199,16 @@ async fn run(
 }
 
 /// Runs the clients concurrently on the cores reserved for them, and measures the CPU usage.
-async fn metered(
+async fn run_metered(
     cluster: &mut dyn Cluster,
     clients: Vec<impl FnOnce() -> Result<Assignment> + Send + 'static>,
-) -> Result<(Vec<Assignment>, Usage)> {
-    let (cores, meter) = (Cores::divide()?, Meter::start(cluster.servers()?)?);
+) -> Result<(Vec<Assignment>, CpuUsage)> {
+    let (cores, meter) = (CoreAllocation::divide()?, CpuMeter::start(cluster.servers()?)?);
     let mut running = JoinSet::new();
     for client in clients {
-        running.spawn_blocking(move || cores.as_client(client));
+        running.spawn_blocking(move || cores.run_on_client_cores(client));
     }
     let assignments = running.join_all().await.into_iter().collect::<Result<_>>()?;
     let usage = meter.read()?;
-    Ok((assignments, Usage { servers_s: usage.servers_s.max(tick_s()), ..usage }))
+    Ok((assignments, CpuUsage { servers_s: usage.servers_s.max(tick_s()), ..usage }))
 }

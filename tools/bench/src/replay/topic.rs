@@ -28,7 +28,8 @@ impl Topic {
         bootstrap: &Bootstrap,
         replicas: i16,
     ) -> Result<(Self, Vec<Assignment>)> {
-        let (mut client, name) = (Client::connect(bootstrap).await?, crate::load::name());
+        let (mut client, name) =
+            (Client::connect(bootstrap).await?, crate::load::unique_topic_name());
         let new = NewTopic {
             name: name.clone(),
             partitions: Some(PARTITIONS),

@@ -13,7 +13,7 @@ use security::{
 use serde_json::{Value, json};
 
 use crate::Usage;
-use crate::arguments::Common;
+use crate::arguments::GlobalOptions;
 use crate::output::{Table, confirm};
 
 /// List, add and remove ACLs
@@ -57,7 +57,7 @@ pub(crate) struct Selection {
     #[arg(long, value_name = "TYPE:NAME")]
     principal: Vec<Principal>,
     /// The client's IP address, or *
-    #[arg(long, value_name = "IP", value_parser = host)]
+    #[arg(long, value_name = "IP", value_parser = parse_host)]
     host: Option<String>,
     /// A topic, or * for all
     #[arg(long, value_name = "NAME")]
@@ -90,7 +90,7 @@ pub(crate) struct Selection {
 }
 
 impl Acls {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let (acls, title) = match self {
             Self::List(selection) => {
                 let permission = selection.deny.then_some(Permission::Deny);
@@ -125,7 +125,7 @@ impl Acls {
                 (acls, Some("removed"))
             }
         };
-        let document: Vec<Value> = acls.iter().map(document).collect();
+        let document: Vec<Value> = acls.iter().map(acl_json).collect();
         Ok(common.output().show(&document, || table(&acls, title))?)
     }
 }
@@ -178,7 +178,7 @@ impl Selection {
             )));
         }
         for principal in self.principals() {
-            if let Some(mistake) = principal.mistake() {
+            if let Some(mistake) = principal.likely_typo() {
                 return Err(Usage::new(format!(
                     "{:?}: {mistake}; repeat --user NAME for each user",
                     principal.as_str()
@@ -261,7 +261,7 @@ impl Selection {
         let any_operation = self.operation.is_empty() && !self.producer && !self.consumer;
         acls.retain(|AclBinding { pattern, entry }| {
             (principals.is_empty() || principals.contains(&entry.principal))
-                && (self.host.is_none() || self.host == host(&entry.host).ok())
+                && (self.host.is_none() || self.host == parse_host(&entry.host).ok())
                 && (any_operation
                     || self.operations(pattern.resource_type).contains(&entry.operation))
         });
@@ -271,7 +271,7 @@ impl Selection {
 
 /// Parses an ACL host into Kafka's form, with IPv6 addresses unabbreviated, because Kafka compares
 /// hosts as text.
-fn host(text: &str) -> Result<String, Usage> {
+fn parse_host(text: &str) -> Result<String, Usage> {
     match text.parse::<IpAddr>().map(|it| it.to_canonical()) {
         Ok(IpAddr::V4(address)) => Ok(address.to_string()),
         Ok(IpAddr::V6(address)) => Ok(address.segments().map(|it| format!("{it:x}")).join(":")),
@@ -282,7 +282,7 @@ fn host(text: &str) -> Result<String, Usage> {
     }
 }
 
-fn document(AclBinding { pattern, entry }: &AclBinding) -> Value {
+fn acl_json(AclBinding { pattern, entry }: &AclBinding) -> Value {
     json!({
         "resource_type": pattern.resource_type,
         "pattern_type": pattern.pattern_type,
@@ -301,7 +301,7 @@ fn table(acls: &[AclBinding], title: Option<&str>) -> Table {
         table.title(format!("{title}:"));
     }
     for acl @ AclBinding { pattern, entry } in acls {
-        let [name, principal, host] = acl.texts();
+        let [name, principal, host] = acl.string_fields();
         let (kind, pattern_type) = (pattern.resource_type.name(), pattern.pattern_type.name());
         let cells = [
             kind,

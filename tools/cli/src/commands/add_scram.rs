@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use config::initial_users::InitialUser;
 use security::{CredentialError, ScramCredential};
 
-use super::users::{mechanism, read_password, reject_principal};
+use super::users::{parse_mechanism, read_password, reject_principal};
 
 const KEYS: [&str; 6] =
     ["name", "password", "passwordfile", "saltedpassword", "salt", "iterations"];
@@ -19,7 +19,7 @@ const SYNTAX: &str =
 
 pub(super) fn parse(argument: &str) -> Result<InitialUser> {
     let (name, fields) = argument.split_once('=').context(SYNTAX)?;
-    let mechanism = mechanism(name.trim())?;
+    let mechanism = parse_mechanism(name.trim())?;
     let fields = parse_fields(fields.trim())?;
     let bytes = |key| {
         fields

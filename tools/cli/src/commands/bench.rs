@@ -4,12 +4,12 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
-use bench::{Cluster, Janus, Kafka, Marks, Options, ScaleReport, Scenario, Verdict};
+use bench::{Cluster, Janus, Kafka, Options, ScaleReport, Scenario, Targets, Verdict};
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
 
 use crate::Usage;
-use crate::arguments::{Common, key_value};
+use crate::arguments::{GlobalOptions, parse_key_value};
 use crate::commands::temporary_security::TemporarySecurity;
 use crate::commands::up::{Interrupts, check_setting};
 use crate::output::{Format, Table, print};
@@ -53,7 +53,7 @@ pub(crate) struct Run {
     mode: Mode,
     /// System to compare with [default: kafka-4.3, or kafka-3.9 in ZooKeeper mode]
     #[arg(long, value_enum)]
-    peer: Option<Peer>,
+    peer: Option<ComparisonSystem>,
     /// Apache Kafka installation directory, containing libs/ [default: KAFKA_HOME
     /// (KAFKA_ZOOKEEPER_HOME for 3.9, KAFKA_BENCH_HOME for 4.4) or ~/.cache/janus/kafka-VERSION]
     #[arg(long, value_name = "DIR")]
@@ -70,7 +70,7 @@ pub(crate) struct Run {
     #[command(flatten)]
     security: TemporarySecurity,
     /// Configuration override for both clusters (repeatable)
-    #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_key_value)]
     set: Vec<(String, String)>,
     /// Also write the results to this Markdown file
     #[arg(long, value_name = "FILE")]
@@ -105,7 +105,7 @@ pub(crate) struct Scale {
 
 /// The system that Janus is benchmarked against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Peer {
+enum ComparisonSystem {
     /// Apache Kafka 4.3 in KRaft mode
     #[value(name = "kafka-4.3")]
     Kafka43,
@@ -125,7 +125,7 @@ enum Peer {
 }
 
 impl Bench {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         match self {
             Self::List(it) => it.run(common),
             Self::Run(it) => it.run(common).await,
@@ -135,7 +135,7 @@ impl Bench {
 }
 
 impl List {
-    fn run(self, common: &Common) -> Result<()> {
+    fn run(self, common: &GlobalOptions) -> Result<()> {
         let describe = |it: &Scenario| (it.to_string(), it.description());
         let all: Vec<(String, String)> = Scenario::ALL.iter().map(describe).collect();
         let document: Vec<_> = all
@@ -153,12 +153,13 @@ impl List {
 }
 
 impl Scale {
-    async fn run(self, common: &Common) -> Result<()> {
+    async fn run(self, common: &GlobalOptions) -> Result<()> {
         let output = common.output();
-        let tell = |text: &str| output.note(text);
+        let on_progress = |text: &str| output.note(text);
         let mut interrupts = Interrupts::new()?;
         let report =
-            ScaleReport::measure(&self.mode, &self.partitions, &tell, interrupts.next()).await?;
+            ScaleReport::measure(&self.mode, &self.partitions, &on_progress, interrupts.next())
+                .await?;
         if let Some(path) = &self.out {
             write(path, &report)?;
         }
@@ -171,14 +172,14 @@ impl Scale {
 }
 
 impl Run {
-    async fn run(mut self, common: &Common) -> Result<()> {
+    async fn run(mut self, common: &GlobalOptions) -> Result<()> {
         let output = common.output();
         for (key, value) in &self.set {
             check_setting(key, value)?;
         }
         let peer = self.peer.unwrap_or(match self.mode {
-            Mode::Raft => Peer::Kafka43,
-            Mode::ZooKeeper => Peer::Kafka39,
+            Mode::Raft => ComparisonSystem::Kafka43,
+            Mode::ZooKeeper => ComparisonSystem::Kafka39,
         });
         let options = self.options(peer)?;
         self.security.create()?;
@@ -188,9 +189,9 @@ impl Run {
         let mut janus = Janus::new(self.mode, &self.set)?.secured(self.security.files())?;
         let mut peer = self.peer(peer)?;
         let mut interrupts = Interrupts::new()?;
-        let tell = |text: &str| output.note(text);
+        let on_progress = |text: &str| output.note(text);
         let report = tokio::select! {
-            report = bench::run(&options, &mut janus, as_cluster(&mut peer), &tell) => report,
+            report = bench::run(&options, &mut janus, as_cluster(&mut peer), &on_progress) => report,
             () = interrupts.next() => Err(anyhow!("interrupted")),
         };
         // Stop both clusters, even after an error or an interruption.
@@ -219,7 +220,7 @@ impl Run {
         }
     }
 
-    fn options(&self, peer: Peer) -> Result<Options> {
+    fn options(&self, peer: ComparisonSystem) -> Result<Options> {
         let mut scenarios = Vec::new();
         for name in &self.scenarios {
             let named = Scenario::named(name);
@@ -249,22 +250,28 @@ impl Run {
             scenarios,
             turns: self.turns.unwrap_or(turns),
             warm_up_s: match peer {
-                Peer::Kafka43 | Peer::Kafka44 | Peer::Kafka39 => warm_up_s,
-                Peer::Raft | Peer::ZooKeeper | Peer::None => janus_warm_up_s,
+                ComparisonSystem::Kafka43
+                | ComparisonSystem::Kafka44
+                | ComparisonSystem::Kafka39 => warm_up_s,
+                ComparisonSystem::Raft | ComparisonSystem::ZooKeeper | ComparisonSystem::None => {
+                    janus_warm_up_s
+                }
             },
             janus_warm_up_s,
             quick: self.quick,
             marks: match (self.mode, peer) {
                 // The performance targets apply only to plaintext clusters.
-                _ if self.security.secure => Marks::None,
-                (Mode::Raft, Peer::Kafka43 | Peer::Kafka44) => Marks::Kafka,
-                (Mode::ZooKeeper, Peer::Raft) => Marks::Modes,
-                _ => Marks::None,
+                _ if self.security.secure => Targets::None,
+                (Mode::Raft, ComparisonSystem::Kafka43 | ComparisonSystem::Kafka44) => {
+                    Targets::Kafka
+                }
+                (Mode::ZooKeeper, ComparisonSystem::Raft) => Targets::Modes,
+                _ => Targets::None,
             },
         })
     }
 
-    fn peer(&self, peer: Peer) -> Result<Option<Box<dyn Cluster>>> {
+    fn peer(&self, peer: ComparisonSystem) -> Result<Option<Box<dyn Cluster>>> {
         let kafka = |release| -> Result<Option<Box<dyn Cluster>>> {
             let mut options = KafkaOptions::new(release);
             options.settings = self.set.clone();
@@ -289,12 +296,12 @@ impl Run {
             Ok(Some(Box::new(Janus::new(mode, &self.set)?.secured(self.security.files())?)))
         };
         match peer {
-            Peer::Kafka43 => kafka(KafkaRelease::Kafka43),
-            Peer::Kafka44 => kafka(KafkaRelease::Kafka44),
-            Peer::Kafka39 => kafka(KafkaRelease::Kafka39),
-            Peer::Raft => janus(Mode::Raft),
-            Peer::ZooKeeper => janus(Mode::ZooKeeper),
-            Peer::None => Ok(None),
+            ComparisonSystem::Kafka43 => kafka(KafkaRelease::Kafka43),
+            ComparisonSystem::Kafka44 => kafka(KafkaRelease::Kafka44),
+            ComparisonSystem::Kafka39 => kafka(KafkaRelease::Kafka39),
+            ComparisonSystem::Raft => janus(Mode::Raft),
+            ComparisonSystem::ZooKeeper => janus(Mode::ZooKeeper),
+            ComparisonSystem::None => Ok(None),
         }
     }
 }
@@ -335,22 +342,22 @@ mod tests {
     }
 
     #[test]
-    fn scenarios_are_named_alone_or_together() {
-        let options = run(&["requests", "latency"]).options(Peer::Kafka43).unwrap();
+    fn scenarios_are_selected_by_name_or_group() {
+        let options = run(&["requests", "latency"]).options(ComparisonSystem::Kafka43).unwrap();
         assert_eq!(options.scenarios.len(), 4);
-        assert_eq!(options.marks, Marks::Kafka);
-        assert_eq!(run(&[]).options(Peer::None).unwrap().scenarios, Scenario::ALL);
-        let error = run(&["throughputt"]).options(Peer::None).unwrap_err().to_string();
+        assert_eq!(options.marks, Targets::Kafka);
+        assert_eq!(run(&[]).options(ComparisonSystem::None).unwrap().scenarios, Scenario::ALL);
+        let error = run(&["throughputt"]).options(ComparisonSystem::None).unwrap_err().to_string();
         assert!(error.contains("throughput-plain"), "{error}");
     }
 
     #[test]
     fn a_mode_is_not_compared_with_itself() {
-        assert!(run(&[]).peer(Peer::Raft).is_err());
+        assert!(run(&[]).peer(ComparisonSystem::Raft).is_err());
     }
 
     #[test]
-    fn kafkas_defaults_are_keys_of_ours() {
+    fn kafkas_defaults_are_valid_janus_settings() {
         for (key, value) in bench::KAFKAS_DEFAULTS {
             check_setting(key, value).unwrap();
         }

@@ -6,9 +6,11 @@ use client::words::{self, plural};
 use indicatif::HumanBytes;
 use serde_json::json;
 
-use super::reassigning::{Throttle, inspect, line, plan_json, show_progress, warn_of_lost_racks};
+use super::reassigning::{
+    Throttle, format_placement, inspect_brokers, plan_json, show_progress, warn_of_lost_racks,
+};
 use super::status;
-use crate::arguments::Common;
+use crate::arguments::GlobalOptions;
 use crate::output::Table;
 use cluster::{BrokerState, ServerId};
 
@@ -75,7 +77,7 @@ pub(crate) struct Remove {
 }
 
 impl Brokers {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         match self {
             Self::List(it) => it.run(common).await,
             Self::Add(it) => it.run(common).await,
@@ -88,7 +90,7 @@ impl Brokers {
 }
 
 impl List {
-    async fn run(self, common: &Common) -> Result<()> {
+    async fn run(self, common: &GlobalOptions) -> Result<()> {
         let brokers = status::fetch(common).await?.brokers;
         Ok(common.output().show(&brokers, || {
             let mut table = Table::new([
@@ -99,7 +101,7 @@ impl List {
             for it in &brokers {
                 table.row([
                     it.id.to_string(),
-                    status::word(&it.state),
+                    status::json_name(&it.state),
                     format!("{}:{}", it.host, it.port),
                     it.rack.clone().unwrap_or_else(|| "-".to_owned()),
                     it.leaders.to_string(),
@@ -114,7 +116,7 @@ impl List {
 }
 
 impl Add {
-    async fn run(self, common: &Common) -> Result<()> {
+    async fn run(self, common: &GlobalOptions) -> Result<()> {
         let output = common.output();
         let cluster = common.cluster_to_start()?;
         let registered: Vec<i32> = cluster.status().await?.brokers.iter().map(|it| it.id).collect();
@@ -122,7 +124,9 @@ impl Add {
         let broker = cluster.add_broker(&registered).await?;
         progress.finish_and_clear();
         let document = json!({ "id": broker.id.id, "host": "127.0.0.1", "port": broker.port });
-        output.say(&document, || format!("{} listening on {}", broker.id, broker.endpoint()))?;
+        output.show_message(&document, || {
+            format!("{} listening on {}", broker.id, broker.endpoint())
+        })?;
         output.note(
             "the broker has no replicas yet; run `janus topics move --balance` to \
                      rebalance the cluster",
@@ -131,20 +135,20 @@ impl Add {
     }
 }
 
-async fn cordon(common: &Common, id: i32, cordoned: bool) -> Result<()> {
+async fn cordon(common: &GlobalOptions, id: i32, cordoned: bool) -> Result<()> {
     common.client().await?.set_cordoned(id, cordoned).await?;
     let verb = if cordoned { "cordoned" } else { "uncordoned" };
-    Ok(common
-        .output()
-        .say(&json!({ "id": id, "cordoned": cordoned }), || format!("{verb} broker {id}"))?)
+    Ok(common.output().show_message(&json!({ "id": id, "cordoned": cordoned }), || {
+        format!("{verb} broker {id}")
+    })?)
 }
 
 impl Drain {
-    async fn run(self, common: &Common) -> Result<()> {
+    async fn run(self, common: &GlobalOptions) -> Result<()> {
         let output = common.output();
         let mut client = common.client().await?;
         let mut layout = client.layout(None).await?;
-        inspect(&output, &mut client, &mut layout).await;
+        inspect_brokers(&output, &mut client, &mut layout).await;
         let plan = layout.plan_drain(self.id)?;
         // Fail if the broker does not exist. Otherwise a mistyped ID would give an empty plan and
         // look like a successful drain.
@@ -158,8 +162,8 @@ impl Drain {
             let document = json!({
                 "id": self.id, "moved": plan.len(), "plan": plan_json(&plan), "bytes": bytes, "done": false,
             });
-            output.say(&document, || {
-                let lines: String = plan.iter().map(line).collect();
+            output.show_message(&document, || {
+                let lines: String = plan.iter().map(format_placement).collect();
                 format!("would move {}{lines}", plural(plan.len(), "partition"))
             })?;
             if bytes > 0 {
@@ -181,14 +185,14 @@ impl Drain {
             ));
         }
         let document = json!({ "id": self.id, "moved": moved, "done": true });
-        Ok(output.say(&document, || {
+        Ok(output.show_message(&document, || {
             format!("drained broker {}; moved {}", self.id, plural(moved, "partition"))
         })?)
     }
 }
 
 impl Remove {
-    async fn run(self, common: &Common) -> Result<()> {
+    async fn run(self, common: &GlobalOptions) -> Result<()> {
         let id = self.id;
         let status = status::fetch(common).await?;
         let Some(broker) = status.brokers.iter().find(|broker| broker.id == id) else {
@@ -201,7 +205,7 @@ impl Remove {
                 plural(replicas, "replica")
             );
         }
-        common.agree_to_delete(&format!("broker {id}"), self.yes)?;
+        common.confirm_deletion(&format!("broker {id}"), self.yes)?;
         let cluster = common.cluster()?;
         let server = ServerId::broker(id);
         let is_ours = status.is_local && cluster.state()?.server(server).is_ok();
@@ -220,9 +224,9 @@ impl Remove {
             .unregister_broker(id)
             .await?;
         if is_ours {
-            cluster.forget(server).await?;
+            cluster.delete_server(server).await?;
         }
         let document = json!({ "removed": id });
-        Ok(common.output().say(&document, || format!("removed broker {id}"))?)
+        Ok(common.output().show_message(&document, || format!("removed broker {id}"))?)
     }
 }

@@ -8,9 +8,9 @@ use indicatif::ProgressBar;
 use serde_json::json;
 
 use super::status::{POLL_INTERVAL, ProbeOptions};
-use crate::arguments::Common;
+use crate::arguments::GlobalOptions;
 use crate::output::Format;
-use crate::{AlreadyReported, Unknown};
+use crate::{AlreadyReported, Inconclusive};
 
 /// Check that stopping a server keeps every partition at its minimum ISR, and keeps the quorum
 ///
@@ -42,7 +42,7 @@ enum ServerRole {
 }
 
 impl CanStop {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let role = match self.role {
             ServerRole::Broker => Role::Broker,
             ServerRole::Controller => Role::Controller,
@@ -60,7 +60,7 @@ impl CanStop {
         });
         let output = common.output();
         if check.is_safe() || output.format == Format::Json {
-            output.say(&document, || format!("{server} can stop"))?;
+            output.show_message(&document, || format!("{server} can stop"))?;
         }
         match require_safe(server, &check) {
             Err(_) if output.format == Format::Json && !check.blockers.is_empty() => {
@@ -79,10 +79,10 @@ pub(super) async fn wait(
     allow_downtime: bool,
     wait_policy: &WaitPolicy,
 ) -> Result<StopCheck> {
-    let mut wait = wait_policy.wait();
+    let mut wait = wait_policy.start();
     loop {
         let check = probe.can_stop(server, allow_downtime).await?;
-        if check.is_safe() || check.lacks_redundancy || wait.still_waiting(&check.reason()).is_err()
+        if check.is_safe() || check.lacks_redundancy || wait.record_stall(&check.reason()).is_err()
         {
             return Ok(check);
         }
@@ -96,7 +96,7 @@ pub(super) fn require_safe(server: ServerId, check: &StopCheck) -> Result<()> {
     }
     match check.unknown.first() {
         Some(reason) => {
-            Err(Unknown(format!("cannot tell whether {server} can stop: {reason}")).into())
+            Err(Inconclusive(format!("cannot tell whether {server} can stop: {reason}")).into())
         }
         None => Ok(()),
     }

@@ -2,13 +2,13 @@
 
 use anyhow::Result;
 use clap::{Args, Subcommand, ValueEnum};
-use config::{Key, Scope, Update, Usage as KeyUsage};
+use config::{Key, Scope, Support as KeyUsage, UpdateMode};
 use kafka::messages::describe_configs::DescribeConfigsResourceResult;
 use serde::Serialize;
 use serde_json::json;
 
 use crate::Usage;
-use crate::arguments::{Common, key_value};
+use crate::arguments::{GlobalOptions, parse_key_value};
 use crate::output::{Format, Table, print};
 use client::{Change, Resource};
 
@@ -44,7 +44,7 @@ pub(crate) struct Set {
     #[command(flatten)]
     entity: Entity,
     /// Configuration entries to set
-    #[arg(value_name = "KEY=VALUE", required = true, value_parser = key_value)]
+    #[arg(value_name = "KEY=VALUE", required = true, value_parser = parse_key_value)]
     settings: Vec<(String, String)>,
 }
 
@@ -93,7 +93,7 @@ struct Setting {
 }
 
 impl Config {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         match self {
             Self::Get(it) => it.run(common).await,
             Self::Set(it) => it.run(common).await,
@@ -123,7 +123,7 @@ impl Entity {
 }
 
 impl Get {
-    async fn run(self, common: &Common) -> Result<()> {
+    async fn run(self, common: &GlobalOptions) -> Result<()> {
         let resource = self.entity.resource()?;
         let configs = common.client().await?.describe_configs(&resource).await?;
         let mut settings: Vec<Setting> = configs.iter().map(setting).collect();
@@ -171,7 +171,7 @@ fn setting(config: &DescribeConfigsResourceResult) -> Setting {
 }
 
 impl Set {
-    async fn run(self, common: &Common) -> Result<()> {
+    async fn run(self, common: &GlobalOptions) -> Result<()> {
         let changes =
             self.settings.iter().map(|(key, value)| Change::Set(key.clone(), value.clone()));
         alter(common, &self.entity, changes.collect()).await
@@ -179,12 +179,12 @@ impl Set {
 }
 
 impl Unset {
-    async fn run(self, common: &Common) -> Result<()> {
+    async fn run(self, common: &GlobalOptions) -> Result<()> {
         alter(common, &self.entity, self.keys.into_iter().map(Change::Unset).collect()).await
     }
 }
 
-async fn alter(common: &Common, entity: &Entity, changes: Vec<Change>) -> Result<()> {
+async fn alter(common: &GlobalOptions, entity: &Entity, changes: Vec<Change>) -> Result<()> {
     let resource = entity.resource()?;
     common.client().await?.alter_configs(&resource, &changes).await?;
     let keys: Vec<&str> = changes.iter().map(Change::key).collect();
@@ -193,7 +193,7 @@ async fn alter(common: &Common, entity: &Entity, changes: Vec<Change>) -> Result
     let document =
         json!({ "entity": resource.to_string(), "changed": keys, "without_effect": ignored });
     let output = common.output();
-    output.say(&document, || format!("changed {} of {resource}", keys.join(", ")))?;
+    output.show_message(&document, || format!("changed {} of {resource}", keys.join(", ")))?;
     for key in ignored {
         output.note(format!("{key} was saved but has no effect in Janus"));
     }
@@ -226,7 +226,7 @@ struct Explanation {
 }
 
 impl Explain {
-    fn run(self, common: &Common) -> Result<()> {
+    fn run(self, common: &GlobalOptions) -> Result<()> {
         let output = common.output();
         let visible = |key: &&Key| key.usage != KeyUsage::Retired && !key.internal;
         let Some(name) = self.key else {
@@ -252,7 +252,7 @@ impl Explain {
         }
         match output.format {
             Format::Json => Ok(output.show(&found, Table::default)?),
-            _ => Ok(print(&found.iter().map(paragraph).collect::<Vec<_>>().join("\n"))?),
+            _ => Ok(print(&found.iter().map(format_explanation).collect::<Vec<_>>().join("\n"))?),
         }
     }
 }
@@ -280,9 +280,9 @@ fn explain(key: &'static Key) -> Explanation {
         valid: key.check.to_string(),
         update: match (key.scope, key.update) {
             (Scope::Topic | Scope::Group | Scope::ClientMetrics, _) => "while it runs",
-            (_, Update::ReadOnly) => "needs a restart",
-            (_, Update::PerBroker) => "while it runs, for one broker",
-            (_, Update::ClusterWide) => "while it runs, for one broker or all",
+            (_, UpdateMode::ReadOnly) => "needs a restart",
+            (_, UpdateMode::PerBroker) => "while it runs, for one broker",
+            (_, UpdateMode::ClusterWide) => "while it runs, for one broker or all",
         },
         doc: key.doc,
         defaults_from: key.synonyms,
@@ -290,7 +290,7 @@ fn explain(key: &'static Key) -> Explanation {
     }
 }
 
-fn paragraph(it: &Explanation) -> String {
+fn format_explanation(it: &Explanation) -> String {
     let mut text = format!("{} ({})\n  {}\n", it.key, it.of, it.doc);
     let default = it.default.unwrap_or("none");
     text += &format!("  type     {}\n  default  {default}\n", it.kind);
@@ -317,7 +317,7 @@ mod tests {
     #[test]
     fn an_explanation_says_what_a_key_is_and_where_its_default_comes_from() {
         let key = config::topic_key("retention.ms").unwrap();
-        let text = paragraph(&explain(key));
+        let text = format_explanation(&explain(key));
         assert!(text.contains("retention.ms (topic)"), "{text}");
         assert!(text.contains("defaults to the broker's log.retention.ms"), "{text}");
         assert!(text.contains("type     long"), "{text}");

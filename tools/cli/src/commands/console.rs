@@ -8,11 +8,11 @@ use std::sync::Arc;
 use anyhow::{Result, bail};
 use clap::Args;
 use cluster::LocalCluster;
-use console::{Address, Observer, Screen, View};
+use console::{ClusterMonitor, ConsoleListener, Screen, View};
 use serde_json::json;
 use tempfile::NamedTempFile;
 
-use crate::arguments::Common;
+use crate::arguments::GlobalOptions;
 use crate::commands::up::Interrupts;
 use crate::output::{Format, Output, print, print_exact};
 
@@ -50,12 +50,12 @@ pub(crate) struct Console {
 pub(crate) struct Top {}
 
 impl Console {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let mut interrupts = Interrupts::new()?;
-        let observer = observe(common).await?;
-        let address = Address::bind(self.listen, self.port, &common.credentials()).await?;
+        let observer = create_monitor(common).await?;
+        let address = ConsoleListener::bind(self.listen, self.port, &common.credentials()).await?;
         announce(&address, &common.output())?;
-        let opened = self.open.then(|| open(&address.url));
+        let opened = self.open.then(|| open_browser(&address.url));
         if let Some(Err(error)) = &opened {
             common
                 .output()
@@ -79,7 +79,7 @@ pub(crate) async fn serve_local(cluster: &LocalCluster, output: &Output) -> Resu
         "anyone who can open this console can modify the cluster and kill servers; `janus console` \
          is read-only",
     );
-    let observer = Observer::new(cluster.bootstrap()?, Some(cluster.clone()));
+    let observer = ClusterMonitor::new(cluster.bootstrap()?, Some(cluster.clone()));
     tokio::select! {
         () = observer.run() => {}
         () = console::serve(address, observer.clone(), true) => {}
@@ -88,34 +88,36 @@ pub(crate) async fn serve_local(cluster: &LocalCluster, output: &Output) -> Resu
 }
 
 /// Binds the default port, or any free port if that is taken.
-pub(crate) async fn bind_default_port(credentials: &client::Credentials) -> Result<Address> {
-    match Address::bind(HERE, PORT_DEFAULT, credentials).await {
+pub(crate) async fn bind_default_port(
+    credentials: &client::Credentials,
+) -> Result<ConsoleListener> {
+    match ConsoleListener::bind(HERE, PORT_DEFAULT, credentials).await {
         Ok(address) => Ok(address),
-        Err(_) => Address::bind(HERE, 0, credentials).await,
+        Err(_) => ConsoleListener::bind(HERE, 0, credentials).await,
     }
 }
 
-async fn observe(common: &Common) -> Result<Arc<Observer>> {
+async fn create_monitor(common: &GlobalOptions) -> Result<Arc<ClusterMonitor>> {
     let (local, bootstrap) = (common.local()?, common.bootstrap()?);
     let mut probe = super::status::probe(common)?;
     // Fail if a remote cluster is unreachable, which suggests a wrong address or secret. A local
     // cluster may just not have started yet.
     if local.is_none()
-        && let Some(problem) = probe.status().await?.unreachable()
+        && let Some(problem) = probe.status().await?.unreachable_error()
     {
         bail!("{problem}");
     }
-    Ok(Observer::with_probe(bootstrap, local, probe))
+    Ok(ClusterMonitor::with_probe(bootstrap, local, probe))
 }
 
-fn announce(address: &Address, output: &Output) -> Result<()> {
-    Ok(output.say(&json!({ "url": address.url }), || address.url.clone())?)
+fn announce(address: &ConsoleListener, output: &Output) -> Result<()> {
+    Ok(output.show_message(&json!({ "url": address.url }), || address.url.clone())?)
 }
 
 /// Opens `url` in a browser. Any local user can read the browser's command line, so a URL with a
 /// token is passed through a private temporary HTML file that redirects to it. Dropping the result
 /// deletes that file.
-fn open(url: &str) -> io::Result<Option<NamedTempFile>> {
+fn open_browser(url: &str) -> io::Result<Option<NamedTempFile>> {
     let mut command = Command::new(OPENER);
     let page = if url.contains("?token=") {
         let mut page = NamedTempFile::with_suffix("-janus-console.html")?;
@@ -131,9 +133,9 @@ fn open(url: &str) -> io::Result<Option<NamedTempFile>> {
 }
 
 impl Top {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let mut interrupts = Interrupts::new()?;
-        let (observer, output) = (observe(common).await?, common.output());
+        let (observer, output) = (create_monitor(common).await?, common.output());
         tokio::select! {
             () = observer.run() => Ok(()),
             shown = show(&observer, &output) => shown,
@@ -142,24 +144,24 @@ impl Top {
     }
 }
 
-async fn show(observer: &Observer, output: &Output) -> Result<()> {
-    let mut views = observer.views();
+async fn show(observer: &ClusterMonitor, output: &Output) -> Result<()> {
+    let mut views = observer.subscribe();
     let is_live = io::stdout().is_terminal() && output.format == Format::Table;
     if !is_live {
         let view = views.wait_for(|view| is_ready_to_print(view)).await?.clone();
         let (columns, rows) = SCREEN_DEFAULT;
         let screen = Screen { columns, rows, color: false };
         match output.format {
-            Format::Json => output.say(&*view, String::new)?,
+            Format::Json => output.show_message(&*view, String::new)?,
             _ => print(&screen.draw(&view))?,
         }
         return Ok(());
     }
     // Draw on the terminal's alternate screen, so that the previous contents are restored on exit.
-    let _screen = Alternate::enter()?;
+    let _screen = AlternateScreen::enter()?;
     loop {
         let view = views.borrow_and_update().clone();
-        let (columns, rows) = size();
+        let (columns, rows) = terminal_size();
         let picture = Screen { columns, rows: rows - 1, color: output.color() }.draw(&view);
         let picture = picture.replace('\n', "\x1b[K\n");
         print_exact(&format!("\x1b[H{picture}\x1b[J"))?;
@@ -173,7 +175,7 @@ async fn show(observer: &Observer, output: &Output) -> Result<()> {
 /// Throughput rates are also required, unless the cluster is failing or a broker is unresponsive.
 fn is_ready_to_print(view: &View) -> bool {
     let is_known = |status: &cluster::Status| {
-        let hangs = status.brokers.iter().any(|it| it.contact == cluster::Contact::Silent);
+        let hangs = status.brokers.iter().any(|it| it.contact == cluster::Reachability::Silent);
         let has_layout = view.cluster_id.is_some() || status.topics.is_none();
         view.rates.at_ms.len() >= RATES_MIN
             || (has_layout && (hangs || status.health == cluster::Health::Failing))
@@ -181,7 +183,7 @@ fn is_ready_to_print(view: &View) -> bool {
     view.is_checked && (view.silent || view.status.as_deref().is_none_or(is_known))
 }
 
-fn size() -> (usize, usize) {
+fn terminal_size() -> (usize, usize) {
     match rustix::termios::tcgetwinsize(io::stdout()) {
         Ok(size) if size.ws_row > 1 => (size.ws_col.into(), size.ws_row.into()),
         _ => SCREEN_DEFAULT,
@@ -189,16 +191,16 @@ fn size() -> (usize, usize) {
 }
 
 /// Switches to the terminal's alternate screen until it is dropped.
-struct Alternate;
+struct AlternateScreen;
 
-impl Alternate {
+impl AlternateScreen {
     fn enter() -> Result<Self> {
         print_exact("\x1b[?1049h\x1b[?25l")?;
         Ok(Self)
     }
 }
 
-impl Drop for Alternate {
+impl Drop for AlternateScreen {
     fn drop(&mut self) {
         // Ignore a write error, because the terminal may be closed.
         let _ = print_exact("\x1b[?25h\x1b[?1049l");

@@ -18,14 +18,14 @@ use rdkafka::message::{BorrowedMessage, Headers, Message};
 use rdkafka::{Offset, TopicPartitionList};
 use serde_json::{Map, Value, json};
 
-use crate::arguments::Common;
+use crate::arguments::GlobalOptions;
 use crate::commands::up::Interrupts;
-use crate::librdkafka::Tokens;
+use crate::librdkafka::OAuthContext;
 use crate::output::{Format, Output};
 use crate::{Usage, escapes};
 use client::Bootstrap;
 use client::words::plural;
-use client::{Client, EARLIEST, Isolation, LATEST, PartitionName, Position, Work, check};
+use client::{Client, ClientActivity, EARLIEST, Isolation, LATEST, PartitionName, Position, check};
 
 /// The retry backoff for a partition without a leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -84,17 +84,19 @@ fn isolation_parser() -> impl TypedValueParser<Value = Isolation> {
 }
 
 impl Consume {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         // Handle signals from here on, so that the consumer leaves its group before exiting.
         let mut interrupts = Interrupts::new()?;
         let mut client = common.client().await?;
         let output = common.output();
         let starts = tokio::select! {
-            starts = self.starts(&mut client, &output) => starts?,
+            starts = self.start_offsets(&mut client, &output) => starts?,
             () = interrupts.next() => return Ok(()),
         };
-        let search =
-            tokio::time::timeout(OPEN_TRANSACTIONS_TIMEOUT, self.past_the_end(common, &starts));
+        let search = tokio::time::timeout(
+            OPEN_TRANSACTIONS_TIMEOUT,
+            self.partitions_past_stable_offset(common, &starts),
+        );
         let ended = tokio::select! {
             // If the lookup of open transactions fails, consume anyway and wait for them to end.
             ended = search => ended.ok().and_then(Result::ok).unwrap_or_default(),
@@ -121,10 +123,10 @@ impl Consume {
             }
         }
         let read = AtomicU64::new(0);
-        let work = Work::Read { topic: self.topic.clone() };
+        let work = ClientActivity::Read { topic: self.topic.clone() };
         let printed = tokio::select! {
             printed = self.print(&consumer, ended, &read, output) => printed,
-            error = client.watch(&work, || Some(read.load(Ordering::Relaxed))) => Err(error),
+            error = client.watch_for_stall(&work, || Some(read.load(Ordering::Relaxed))) => Err(error),
             () = interrupts.next() => Ok(()),
         };
         if self.group.is_some() {
@@ -142,7 +144,11 @@ impl Consume {
     }
 
     /// The start offset of each selected partition. Fails if the topic does not exist.
-    async fn starts(&self, client: &mut Client, output: &Output) -> Result<BTreeMap<i32, Offset>> {
+    async fn start_offsets(
+        &self,
+        client: &mut Client,
+        output: &Output,
+    ) -> Result<BTreeMap<i32, Offset>> {
         let metadata = self.metadata(client).await?;
         let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
         let partitions = partitions.map(|it| it.partition_index);
@@ -152,7 +158,7 @@ impl Consume {
             Some(Position::Latest) => Offset::End,
             // Clamp the offset, because librdkafka would reset an out-of-range one to the end.
             Some(Position::Offset(offset)) => {
-                let ranges = self.ranges(client, Isolation::Uncommitted).await?;
+                let ranges = self.offset_ranges(client, Isolation::Uncommitted).await?;
                 let outside = ranges.values().filter(|range| !range.contains(&offset)).count();
                 if outside > 0 {
                     output.note(format!(
@@ -167,7 +173,7 @@ impl Consume {
                 return Ok(ranges.into_iter().map(start).collect());
             }
             Some(Position::Shift(by)) if by <= 0 => {
-                let ranges = self.ranges(client, self.isolation).await?;
+                let ranges = self.offset_ranges(client, self.isolation).await?;
                 let start = |(partition, range): (i32, RangeInclusive<i64>)| {
                     (partition, Offset::Offset((range.end() + by).max(*range.start())))
                 };
@@ -197,9 +203,9 @@ impl Consume {
     /// Reports the open transactions at which `--until-end` stops, and returns the partitions whose
     /// start offset is beyond the last stable offset. These partitions never get an EOF event,
     /// because librdkafka sends one only at exactly the last stable offset.
-    async fn past_the_end(
+    async fn partitions_past_stable_offset(
         &self,
-        common: &Common,
+        common: &GlobalOptions,
         starts: &BTreeMap<i32, Offset>,
     ) -> Result<BTreeSet<i32>> {
         if !self.until_end || self.isolation == Isolation::Uncommitted {
@@ -266,7 +272,7 @@ impl Consume {
     }
 
     /// The log start offset and end offset of each partition. Waits for leaders.
-    async fn ranges(
+    async fn offset_ranges(
         &self,
         client: &mut Client,
         isolation: Isolation,
@@ -280,14 +286,14 @@ impl Consume {
         Ok(first.into_iter().map(range).collect())
     }
 
-    fn consumer(&self, bootstrap: &Bootstrap) -> Result<StreamConsumer<Tokens>> {
+    fn consumer(&self, bootstrap: &Bootstrap) -> Result<StreamConsumer<OAuthContext>> {
         let alone = format!("janus-{}", uuid::Uuid::new_v4());
         let reset = if self.from_beginning { "earliest" } else { "latest" };
         let isolation = match self.isolation {
             Isolation::Committed => "read_committed",
             Isolation::Uncommitted => "read_uncommitted",
         };
-        ClientConfig::from_iter(bootstrap.credentials.librdkafka())
+        ClientConfig::from_iter(bootstrap.credentials.to_librdkafka_settings())
             .set("bootstrap.servers", bootstrap.to_string())
             .set("client.id", "janus")
             .set("group.id", self.group.as_ref().unwrap_or(&alone))
@@ -299,14 +305,14 @@ impl Consume {
             .set("enable.partition.eof", self.until_end.to_string())
             .set("fetch.wait.max.ms", "100")
             .set_log_level(RDKafkaLogLevel::Critical)
-            .create_with_context(Tokens(bootstrap.credentials.clone()))
+            .create_with_context(OAuthContext(bootstrap.credentials.clone()))
             .context("cannot create the consumer")
     }
 
     /// Prints records until the limit or the end is reached. `read` counts them.
     async fn print(
         &self,
-        consumer: &StreamConsumer<Tokens>,
+        consumer: &StreamConsumer<OAuthContext>,
         mut ended: BTreeSet<i32>,
         read: &AtomicU64,
         output: Output,
@@ -380,7 +386,7 @@ impl Consume {
         out: &mut BufWriter<Stdout>,
     ) -> std::io::Result<()> {
         match output.format {
-            Format::Json => output.write_json(out, &document(record))?,
+            Format::Json => output.write_json(out, &record_json(record))?,
             _ => self.format.write(record, output, out)?,
         }
         out.write_all(b"\n")
@@ -404,21 +410,22 @@ fn is_temporary(error: &KafkaError) -> bool {
     )
 }
 
-fn document(record: &BorrowedMessage<'_>) -> Value {
-    let headers = headers(record).map(|(key, value)| json!({ "key": key, "value": text(value) }));
+fn record_json(record: &BorrowedMessage<'_>) -> Value {
+    let headers =
+        headers(record).map(|(key, value)| json!({ "key": key, "value": bytes_json(value) }));
     json!({
         "topic": record.topic(),
         "partition": record.partition(),
         "offset": record.offset(),
         "timestamp_ms": record.timestamp().to_millis(),
-        "key": text(record.key()),
-        "value": text(record.payload()),
+        "key": bytes_json(record.key()),
+        "value": bytes_json(record.payload()),
         "headers": headers.collect::<Vec<_>>(),
     })
 }
 
 /// Converts bytes to JSON: a string if they are text, otherwise an object with their base64.
-fn text(bytes: Option<&[u8]>) -> Value {
+fn bytes_json(bytes: Option<&[u8]>) -> Value {
     let Some(bytes) = bytes else { return Value::Null };
     match std::str::from_utf8(bytes) {
         Ok(text) => text.into(),
@@ -431,7 +438,7 @@ fn text(bytes: Option<&[u8]>) -> Value {
 
 /// Whether this consumer has read all its assigned partitions to the end. Other partitions do not
 /// count, because other group members may read them.
-fn is_finished(consumer: &StreamConsumer<Tokens>, ended: &BTreeSet<i32>) -> Result<bool> {
+fn is_finished(consumer: &StreamConsumer<OAuthContext>, ended: &BTreeSet<i32>) -> Result<bool> {
     let assigned = consumer.assignment().context("cannot get the partition assignment")?;
     Ok(assigned.count() > 0 && assigned.elements().iter().all(|it| ended.contains(&it.partition())))
 }
@@ -444,10 +451,10 @@ fn headers<'a>(
 
 /// A format such as `%k %v`, parsed.
 #[derive(Clone, Debug, PartialEq)]
-struct Template(Vec<Piece>);
+struct Template(Vec<TemplatePiece>);
 
 #[derive(Clone, Debug, PartialEq)]
-enum Piece {
+enum TemplatePiece {
     Text(String),
     Key,
     Value,
@@ -466,13 +473,13 @@ impl Template {
         while let Some(letter) = letters.next() {
             let piece = match letter {
                 '%' => match letters.next() {
-                    Some('k') => Piece::Key,
-                    Some('v') => Piece::Value,
-                    Some('p') => Piece::Partition,
-                    Some('o') => Piece::Offset,
-                    Some('t') => Piece::Timestamp,
-                    Some('h') => Piece::Headers,
-                    Some('T') => Piece::Topic,
+                    Some('k') => TemplatePiece::Key,
+                    Some('v') => TemplatePiece::Value,
+                    Some('p') => TemplatePiece::Partition,
+                    Some('o') => TemplatePiece::Offset,
+                    Some('t') => TemplatePiece::Timestamp,
+                    Some('h') => TemplatePiece::Headers,
+                    Some('T') => TemplatePiece::Topic,
                     Some('%') => {
                         text.push('%');
                         continue;
@@ -485,7 +492,7 @@ impl Template {
                     }
                 },
                 '\\' => {
-                    escapes::push(&mut text, letters.next());
+                    escapes::push_unescaped(&mut text, letters.next());
                     continue;
                 }
                 other => {
@@ -494,12 +501,12 @@ impl Template {
                 }
             };
             if !text.is_empty() {
-                pieces.push(Piece::Text(std::mem::take(&mut text)));
+                pieces.push(TemplatePiece::Text(std::mem::take(&mut text)));
             }
             pieces.push(piece);
         }
         if !text.is_empty() {
-            pieces.push(Piece::Text(text));
+            pieces.push(TemplatePiece::Text(text));
         }
         Ok(Self(pieces))
     }
@@ -512,16 +519,18 @@ impl Template {
     ) -> std::io::Result<()> {
         for piece in &self.0 {
             match piece {
-                Piece::Text(text) => out.write_all(text.as_bytes())?,
-                Piece::Key => output.write_data(out, record.key().unwrap_or_default())?,
-                Piece::Value => output.write_data(out, record.payload().unwrap_or_default())?,
-                Piece::Partition => write!(out, "{}", record.partition())?,
-                Piece::Offset => write!(out, "{}", record.offset())?,
-                Piece::Timestamp => {
+                TemplatePiece::Text(text) => out.write_all(text.as_bytes())?,
+                TemplatePiece::Key => output.write_data(out, record.key().unwrap_or_default())?,
+                TemplatePiece::Value => {
+                    output.write_data(out, record.payload().unwrap_or_default())?
+                }
+                TemplatePiece::Partition => write!(out, "{}", record.partition())?,
+                TemplatePiece::Offset => write!(out, "{}", record.offset())?,
+                TemplatePiece::Timestamp => {
                     write!(out, "{}", record.timestamp().to_millis().unwrap_or(-1))?
                 }
-                Piece::Topic => output.write_data(out, record.topic().as_bytes())?,
-                Piece::Headers => {
+                TemplatePiece::Topic => output.write_data(out, record.topic().as_bytes())?,
+                TemplatePiece::Headers => {
                     for (index, (key, value)) in headers(record).enumerate() {
                         let comma = if index == 0 { "" } else { "," };
                         output.write_data(out, format!("{comma}{key}=").as_bytes())?;
@@ -539,20 +548,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_format_is_read_once() {
-        let text = |text: &str| Piece::Text(text.into());
+    fn a_format_is_parsed_into_pieces() {
+        let text = |text: &str| TemplatePiece::Text(text.into());
         let template = Template::parse("%k=%v\\t%o%%!").unwrap();
-        let pieces =
-            vec![Piece::Key, text("="), Piece::Value, text("\t"), Piece::Offset, text("%!")];
+        let pieces = vec![
+            TemplatePiece::Key,
+            text("="),
+            TemplatePiece::Value,
+            text("\t"),
+            TemplatePiece::Offset,
+            text("%!"),
+        ];
         assert_eq!(template, Template(pieces));
         assert!(Template::parse("%x").unwrap_err().to_string().contains("'%x'"));
         assert!(Template::parse("100%").is_err());
     }
 
     #[test]
-    fn bytes_that_are_no_text_are_shown_as_base64() {
-        assert_eq!(text(Some(b"abc")), json!("abc"));
-        assert_eq!(text(Some(&[0xff])), json!({ "base64": "/w==" }));
-        assert_eq!(text(None), Value::Null);
+    fn binary_data_is_shown_as_base64() {
+        assert_eq!(bytes_json(Some(b"abc")), json!("abc"));
+        assert_eq!(bytes_json(Some(&[0xff])), json!({ "base64": "/w==" }));
+        assert_eq!(bytes_json(None), Value::Null);
     }
 }

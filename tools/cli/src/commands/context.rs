@@ -5,7 +5,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use crate::Usage;
-use crate::arguments::Common;
+use crate::arguments::GlobalOptions;
 use crate::contexts::{Context, Contexts};
 use crate::output::Table;
 
@@ -53,18 +53,18 @@ pub(crate) struct Remove {
 }
 
 impl ContextCommand {
-    pub(crate) fn run(self, common: &Common) -> Result<()> {
+    pub(crate) fn run(self, common: &GlobalOptions) -> Result<()> {
         let mut contexts = Contexts::read()?;
         let (name, done) = match self {
             Self::List(_) => return list(&contexts, common),
             Self::Add(Add { name, ask }) => {
-                let Some(bootstrap) = common.named_bootstrap() else {
+                let Some(bootstrap) = common.bootstrap_flag() else {
                     return Err(
                         Usage::new("specify the cluster with --bootstrap HOST:PORT,...").into()
                     );
                 };
-                let secret_file = common.named_secret_file()?;
-                let command_config = common.named_command_config()?;
+                let secret_file = common.secret_file_flag()?;
+                let command_config = common.command_config_flag()?;
                 // Load the credentials now, so that a context with an unusable properties file is
                 // not saved.
                 common.load_credentials()?;
@@ -86,11 +86,11 @@ impl ContextCommand {
         };
         contexts.write()?;
         let document = json!({ "context": name, "action": done });
-        Ok(common.output().say(&document, || format!("{name}: {done}"))?)
+        Ok(common.output().show_message(&document, || format!("{name}: {done}"))?)
     }
 }
 
-fn list(contexts: &Contexts, common: &Common) -> Result<()> {
+fn list(contexts: &Contexts, common: &GlobalOptions) -> Result<()> {
     let is_used = |name: &String| contexts.used.as_ref() == Some(name);
     let document = contexts.contexts.iter().map(|(name, context)| {
         json!({

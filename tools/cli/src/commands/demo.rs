@@ -10,17 +10,20 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow};
 use clap::Args;
 use client::Bootstrap;
-use demo::{FaultAction, FaultFuture, Moment, Options, Report, Screen, Topic, Verdict, input};
+use demo::{
+    FaultAction, FaultFuture, Options, ProgressEvent, ProgressPrinter, Report, Topic, Verdict,
+    input,
+};
 use futures::FutureExt;
 
-use crate::arguments::Common;
+use crate::arguments::GlobalOptions;
 use crate::commands::mode;
-use crate::commands::shop_page::{Page, announce, start_again};
+use crate::commands::shop_page::{Page, announce, heal_faults_forever};
 use crate::commands::up::Interrupts;
 use crate::commands::voters::Controllers;
 use crate::output::{Format, Output, print};
-use crate::{Unknown, Usage};
-use cluster::{LocalCluster, Mode, ServerId, Target, UpOptions, Which, find_binaries};
+use crate::{Inconclusive, Usage};
+use cluster::{LocalCluster, Mode, ServerId, ServerSelector, Target, UpOptions, find_binaries};
 
 /// The broker session timeouts that the demo assumes: that of `janus up` for a cluster it creates,
 /// and Kafka's default for an existing cluster.
@@ -74,9 +77,9 @@ pub(crate) struct Demo {
 }
 
 impl Demo {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let output = common.output();
-        let hints = input::Hints {
+        let hints = input::FormatHints {
             map: self.map.as_deref(),
             decimal_mark: self.decimal_mark,
             date_order: self.date_order,
@@ -88,7 +91,7 @@ impl Demo {
             true => announce(&credentials, &output).await.map(Some),
             false => Ok(None),
         };
-        if common.names_bootstrap() && !self.secure {
+        if common.is_bootstrap_specified() && !self.secure {
             common.load_workload_credentials()?;
             let address = announced(common.credentials()).await?;
             let bootstrap = common.bootstrap()?;
@@ -98,8 +101,8 @@ impl Demo {
             output.note("fault injection is disabled because the demo did not create this cluster");
             let mut options = self.options(bootstrap, plan, OTHER_SESSION_TIMEOUT_MS, interrupts);
             options.on_snapshot = page.as_ref().map(Page::on_snapshot);
-            let report = open_shop(options, Vec::new(), &output).await?;
-            return judge(&report, &output);
+            let report = run_workload(options, Vec::new(), &output).await?;
+            return report_verdict(&report, &output);
         }
         let folder = tempfile::Builder::new()
             .prefix("janus-demo-")
@@ -107,7 +110,7 @@ impl Demo {
             .context("cannot create a temporary directory")?;
         let mut cluster = LocalCluster::new(&folder.path().join("cluster"), find_binaries()?)?;
         if self.page && !self.keep {
-            cluster = cluster.with_links();
+            cluster = cluster.with_network_faults();
         }
         // Disable the initial rebalance delay, because all of the demo's consumers join their
         // groups at once.
@@ -131,12 +134,12 @@ impl Demo {
             let mut options = self.options(bootstrap, plan, LOCAL_SESSION_TIMEOUT_MS, interrupts);
             options.on_snapshot = page.as_ref().map(Page::on_snapshot);
             let report = tokio::select! {
-                report = open_shop(options, faults, &output) => report?,
+                report = run_workload(options, faults, &output) => report?,
                 () = second_interrupt(&output)? => return Err(anyhow!("interrupted")),
             };
             match page {
-                Some(page) if is_shown(&output) && report.verdict == Verdict::Pass => {
-                    self.stay_open(&page, &cluster, report, &output).await
+                Some(page) if is_interactive(&output) && report.verdict == Verdict::Pass => {
+                    self.run_until_interrupted(&page, &cluster, report, &output).await
                 }
                 _ => Ok(report),
             }
@@ -153,12 +156,12 @@ impl Demo {
         } else {
             cluster.down().await?;
         }
-        judge(&report.map_err(|_| anyhow!("the demo task panicked"))??, &output)
+        report_verdict(&report.map_err(|_| anyhow!("the demo task panicked"))??, &output)
     }
 
     /// Keeps the demo's shop workload running until Ctrl-C. The only faults are those that users
     /// inject from the page. Killed servers restart automatically.
-    async fn stay_open(
+    async fn run_until_interrupted(
         &self,
         page: &Page,
         cluster: &LocalCluster,
@@ -177,7 +180,7 @@ impl Demo {
         options.on_snapshot = Some(page.on_snapshot());
         tokio::select! {
             report = demo::run(options, Vec::new(), |_| {}) => report,
-            () = start_again(cluster) => Ok(report),
+            () = heal_faults_forever(cluster) => Ok(report),
         }
     }
 
@@ -188,7 +191,7 @@ impl Demo {
     fn options(
         &self,
         bootstrap: Bootstrap,
-        plan: Option<input::Plan>,
+        plan: Option<input::ReplayPlan>,
         session_timeout_ms: u32,
         mut interrupts: Interrupts,
     ) -> Options {
@@ -217,15 +220,19 @@ fn second_interrupt(output: &Output) -> Result<impl Future<Output = ()>> {
 }
 
 /// Whether the run is interactive: table output, with stdout and stderr on a terminal.
-fn is_shown(output: &Output) -> bool {
+fn is_interactive(output: &Output) -> bool {
     output.format == Format::Table
         && std::io::stdout().is_terminal()
         && std::io::stderr().is_terminal()
 }
 
-async fn open_shop(options: Options, faults: Vec<FaultAction>, output: &Output) -> Result<Report> {
-    let mut screen = screen(output);
-    let show = move |moment: &Moment| {
+async fn run_workload(
+    options: Options,
+    faults: Vec<FaultAction>,
+    output: &Output,
+) -> Result<Report> {
+    let mut screen = progress_screen(output);
+    let show = move |moment: &ProgressEvent| {
         if let Some(screen) = &mut screen {
             screen.show(moment);
         }
@@ -244,11 +251,11 @@ fn faults(cluster: &LocalCluster, seconds: u64, output: &Output) -> Result<Vec<F
     };
     let topic = Topic::Transactions.name();
     let leader = Target::Leader { topic: topic.to_owned(), partition: 0 };
-    let active = Target::Controller { which: Which::Leading };
+    let active = Target::Controller { which: ServerSelector::Leading };
     let mut faults =
         vec![kill("leader killed", 0.15, leader), kill("active controller killed", 0.3, active)];
     let (mended, here) = (cluster.clone(), cluster.state()?.mode);
-    faults.push(fault("both back", at(0.45), move || Box::pin(revive(mended, dead))));
+    faults.push(fault("both back", at(0.45), move || Box::pin(restart_killed(mended, dead))));
     if !cluster::can_start_zookeeper() {
         output.note(
             "skipping the mode switch because ZooKeeper is not installed, or has no Java; run \
@@ -259,7 +266,7 @@ fn faults(cluster: &LocalCluster, seconds: u64, output: &Output) -> Result<Vec<F
     for (share, to) in [(0.6, here.other()), (0.8, here)] {
         let cluster = cluster.clone();
         let name = format!("switched to {to}");
-        faults.push(fault(&name, at(share), move || Box::pin(switch(cluster, to))));
+        faults.push(fault(&name, at(share), move || Box::pin(switch_mode(cluster, to))));
     }
     Ok(faults)
 }
@@ -286,7 +293,7 @@ async fn kill(
     Ok(format!("killed {} (SIGKILL)", names.join(", ")))
 }
 
-async fn revive(cluster: LocalCluster, dead: Arc<Mutex<Vec<ServerId>>>) -> Result<String> {
+async fn restart_killed(cluster: LocalCluster, dead: Arc<Mutex<Vec<ServerId>>>) -> Result<String> {
     let ids = std::mem::take(&mut *locks::lock(&dead));
     for id in &ids {
         cluster.start(*id).await?;
@@ -297,7 +304,7 @@ async fn revive(cluster: LocalCluster, dead: Arc<Mutex<Vec<ServerId>>>) -> Resul
 }
 
 /// Switches the running cluster to metadata mode `to` (ZooKeeper or raft), without restarts.
-async fn switch(cluster: LocalCluster, to: Mode) -> Result<String> {
+async fn switch_mode(cluster: LocalCluster, to: Mode) -> Result<String> {
     let connect = match to {
         Mode::Raft => String::new(),
         Mode::ZooKeeper => cluster.start_ensemble().await?,
@@ -308,17 +315,17 @@ async fn switch(cluster: LocalCluster, to: Mode) -> Result<String> {
 }
 
 /// Progress output on stderr, unless `--quiet` is given.
-fn screen(output: &Output) -> Option<Screen<Stderr>> {
+fn progress_screen(output: &Output) -> Option<ProgressPrinter<Stderr>> {
     let stderr = std::io::stderr();
     let columns = stderr.is_terminal().then(|| {
         rustix::termios::tcgetwinsize(&stderr).map_or(80, |size| usize::from(size.ws_col))
     });
-    output.wants_notes().then(|| Screen::new(stderr, columns))
+    output.wants_notes().then(|| ProgressPrinter::new(stderr, columns))
 }
 
 /// Prints the demo's report. Returns an error, and so a nonzero exit status, unless verification
 /// passed.
-fn judge(report: &Report, output: &Output) -> Result<()> {
+fn report_verdict(report: &Report, output: &Output) -> Result<()> {
     match output.format {
         Format::Json => output.show(report, Default::default)?,
         _ => print(&report.to_string())?,
@@ -326,9 +333,10 @@ fn judge(report: &Report, output: &Output) -> Result<()> {
     match report.verdict {
         Verdict::Pass => Ok(()),
         Verdict::Fail => Err(anyhow!("verification failed: {}", report.reasons.join("; "))),
-        Verdict::Unknown => {
-            Err(Unknown(format!("verification was inconclusive: {}", report.reasons.join("; ")))
-                .into())
-        }
+        Verdict::Unknown => Err(Inconclusive(format!(
+            "verification was inconclusive: {}",
+            report.reasons.join("; ")
+        ))
+        .into()),
     }
 }

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use cluster::Mode;
-use cluster::deploy::{Changes, Deployment, Wanted};
+use cluster::deploy::{Deployment, InitOptions, UpdateOptions};
 use config::setting;
 use serde_json::json;
 
-use crate::arguments::Common;
+use crate::arguments::GlobalOptions;
 
 /// Prepare a cluster on several machines
 #[derive(Debug, Subcommand)]
@@ -84,7 +84,7 @@ pub(crate) struct Directories {
 }
 
 impl Deploy {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let (deployment, existed) = match self {
             Self::Init(init) => {
                 let existed = init.out.join("hosts").exists();
@@ -95,7 +95,7 @@ impl Deploy {
         };
         let output = common.output();
         deployment.warnings.iter().for_each(|warning| output.warn(warning));
-        if existed && common.names_bootstrap() {
+        if existed && common.is_bootstrap_specified() {
             let status = async {
                 common.load_credentials()?;
                 super::status::fetch(common).await
@@ -110,12 +110,12 @@ impl Deploy {
 }
 
 impl Init {
-    fn run(self, common: &Common) -> Result<Deployment> {
+    fn run(self, common: &GlobalOptions) -> Result<Deployment> {
         let Self { hosts, racks, mode, secure, out } = self;
-        let wanted = Wanted { hosts: trimmed(hosts), racks: trimmed(racks), mode, secure };
+        let wanted = InitOptions { hosts: trimmed(hosts), racks: trimmed(racks), mode, secure };
         let deployment = Deployment::write(&out, wanted)?;
         let out = std::path::absolute(out)?;
-        common.output().say(&document(&deployment, &out), || {
+        common.output().show_message(&deployment_json(&deployment, &out), || {
             let out = out.display();
             let login = format!(" --command-config {out}/client.properties");
             format!(
@@ -136,8 +136,8 @@ impl Init {
 }
 
 impl Update {
-    fn run(self, common: &Common) -> Result<Deployment> {
-        let changes = Changes {
+    fn run(self, common: &GlobalOptions) -> Result<Deployment> {
+        let changes = UpdateOptions {
             controller_hosts: self.controllers.map(trimmed),
             ensemble_hosts: self.ensemble.map(trimmed).or(self.no_ensemble.then(Vec::new)),
             mode: self.mode,
@@ -145,30 +145,30 @@ impl Update {
         };
         let deployment = Deployment::update(&self.out, changes)?;
         let out = std::path::absolute(self.out)?;
-        common.output().say(&document(&deployment, &out), || {
-            match &deployment.changed_hosts[..] {
-                [] => "the files of all hosts are up to date".to_owned(),
-                hosts => format!(
-                    "changed the files of {}\n\
+        common.output().show_message(&deployment_json(&deployment, &out), || match &deployment
+            .changed_hosts[..]
+        {
+            [] => "the files of all hosts are up to date".to_owned(),
+            hosts => format!(
+                "changed the files of {}\n\
                  On each of them: copy {}/hosts/HOST, and run its ./start --update as root",
-                    hosts.join(", "),
-                    out.display()
-                ),
-            }
+                hosts.join(", "),
+                out.display()
+            ),
         })?;
         Ok(deployment)
     }
 }
 
 impl Directories {
-    fn run(self, common: &Common) -> Result<()> {
+    fn run(self, common: &GlobalOptions) -> Result<()> {
         let settings = cluster::format::load(&self.config)?;
         let data = cluster::format::directories(&settings);
         let mut paths = Vec::from_iter(data.iter().map(|it| it.display().to_string()));
         paths.extend(
             settings.get(setting!("janus.log.dir")).filter(|it| !it.is_empty()).map(String::from),
         );
-        Ok(common.output().say(&paths, || paths.join("\n"))?)
+        Ok(common.output().show_message(&paths, || paths.join("\n"))?)
     }
 }
 
@@ -176,7 +176,7 @@ fn trimmed(names: Vec<String>) -> Vec<String> {
     names.iter().map(|it| it.trim().to_owned()).collect()
 }
 
-fn document(deployment: &Deployment, out: &Path) -> serde_json::Value {
+fn deployment_json(deployment: &Deployment, out: &Path) -> serde_json::Value {
     let hosts = deployment.hosts.iter().map(|it| {
         json!({
             "host": it.name,

@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::voters::{Controllers, submit};
 use crate::Usage;
-use crate::arguments::Common;
+use crate::arguments::GlobalOptions;
 use crate::output::{Format, Table, can_prompt, confirm};
 
 /// Show feature levels and the build of each server, or finalize an upgrade
@@ -66,7 +66,7 @@ fn parse_feature(text: &str) -> Result<(String, Level), &'static str> {
 }
 
 impl FeaturesCommand {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         // Connect to the controllers only if the cluster secret is available. Otherwise, read the
         // feature levels through the Kafka protocol.
         let controllers = match common.local()?.is_some() || common.secret()?.is_some() {
@@ -95,13 +95,13 @@ impl FeaturesCommand {
 }
 
 /// Fetches the feature levels from the active controller, or else from each server.
-async fn describe(common: &Common, controllers: Option<&Controllers>) -> Result<Features> {
+async fn describe(common: &GlobalOptions, controllers: Option<&Controllers>) -> Result<Features> {
     let mut features = Features::default();
     if let Some(controllers) = controllers {
         if let Some(features) = Features::of(controllers.view()?) {
             return Ok(features);
         }
-        let cluster = controllers.cluster();
+        let cluster = controllers.to_recovery_cluster();
         for (id, endpoint) in cluster.controllers {
             let reply =
                 describe_quorum(&[endpoint], &cluster.cluster_id, &cluster.credentials).await.view;
@@ -134,7 +134,7 @@ fn table(features: &Features) -> Table {
 }
 
 async fn finalize(
-    common: &Common,
+    common: &GlobalOptions,
     controllers: Option<&Controllers>,
     before: &Features,
     dry_run: bool,
@@ -158,7 +158,7 @@ async fn finalize(
         (true, false) => ("finalized", "finalized"),
     };
     let document = json!({ "result": result, "from": before.finalized, "to": after.finalized });
-    Ok(common.output().say(&document, || format!("{sentence} {}", after.levels()))?)
+    Ok(common.output().show_message(&document, || format!("{sentence} {}", after.levels()))?)
 }
 
 /// Fails unless the servers support the same highest feature level as this tool. The CLI checks
@@ -180,7 +180,7 @@ fn check_builds(features: &Features) -> Result<()> {
     Ok(())
 }
 
-async fn update_through_broker(common: &Common, update: UpdateFeatures) -> Result<()> {
+async fn update_through_broker(common: &GlobalOptions, update: UpdateFeatures) -> Result<()> {
     let updates = update.updates.iter().map(|it| FeatureUpdateKey {
         feature: it.feature.as_str().into(),
         max_version_level: it.level,
@@ -191,7 +191,7 @@ async fn update_through_broker(common: &Common, update: UpdateFeatures) -> Resul
         feature_updates: updates.collect(),
         validate_only: update.validate_only,
     };
-    let response = common.client().await?.administer(&request, |it| it.error_code).await?;
+    let response = common.client().await?.route_to_controller(&request, |it| it.error_code).await?;
     check("update features", response.error_code, response.error_message.as_deref())?;
     let mut results = response.results.iter();
     results.try_for_each(|it| check("update features", it.error_code, it.error_message.as_deref()))

@@ -13,7 +13,7 @@ use config::setting;
 use metadata::features::{JANUS_VERSION, SECURITY};
 
 use crate::Usage;
-use crate::arguments::Common;
+use crate::arguments::GlobalOptions;
 use crate::commands::features::PinnedFeatures;
 use crate::output::Table;
 
@@ -49,12 +49,12 @@ pub(crate) struct FormatCommand {
 }
 
 impl FormatCommand {
-    pub(crate) fn run(&self, common: &Common) -> Result<()> {
+    pub(crate) fn run(&self, common: &GlobalOptions) -> Result<()> {
         let output = common.output();
         if self.random_cluster_id {
             let id = random_cluster_id().to_string();
             let document = serde_json::json!({ "cluster_id": id });
-            return Ok(output.say(&document, || id)?);
+            return Ok(output.show_message(&document, || id)?);
         }
         let (Some(config), Some(cluster_id)) = (&self.config, &self.cluster_id) else {
             return Err(Usage::new("--config FILE and --cluster-id ID are required").into());

@@ -6,10 +6,10 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use crate::arguments::Common;
+use crate::arguments::GlobalOptions;
 use crate::output::{Output, Table};
 use client::Position;
-use client::groups::{Group, Reset, names};
+use client::groups::{Group, OffsetReset, partition_names};
 use client::words::plural;
 
 /// List, describe and delete consumer groups; reset their offsets
@@ -79,7 +79,7 @@ pub(crate) struct ResetOffsets {
 }
 
 impl Groups {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         match self {
             Self::List(it) => it.run(common).await,
             Self::Describe(it) => it.run(common).await,
@@ -90,7 +90,7 @@ impl Groups {
 }
 
 impl List {
-    async fn run(self, common: &Common) -> Result<()> {
+    async fn run(self, common: &GlobalOptions) -> Result<()> {
         let mut groups = BTreeMap::new();
         for (id, (broker, group)) in common.client().await?.list_groups().await? {
             let (state, kind) = (group.group_state.to_string(), group.group_type.to_string());
@@ -121,7 +121,7 @@ impl List {
 }
 
 impl Describe {
-    async fn run(self, common: &Common) -> Result<()> {
+    async fn run(self, common: &GlobalOptions) -> Result<()> {
         let group = common.client().await?.describe_group(&self.group).await?;
         Ok(common.output().show(&group, || match self.members {
             true if group.group_type == "consumer" => reconciliation_table(&group),
@@ -145,7 +145,7 @@ fn offset_table(group: &Group) -> Table {
             it.member.clone().unwrap_or_else(dash),
         ]);
     }
-    caption(&mut table, group);
+    set_title_and_footer(&mut table, group);
     table
 }
 
@@ -153,9 +153,9 @@ fn member_table(group: &Group) -> Table {
     let mut table = Table::new(["member", "client", "host", "partitions"]);
     for it in &group.members {
         let (id, client, host) = (it.id.clone(), it.client_id.clone(), it.host.clone());
-        table.row([id, client, host, names(&it.partitions).join(",")]);
+        table.row([id, client, host, partition_names(&it.partitions).join(",")]);
     }
-    caption(&mut table, group);
+    set_title_and_footer(&mut table, group);
     table
 }
 
@@ -168,17 +168,17 @@ fn reconciliation_table(group: &Group) -> Table {
             it.id.clone(),
             it.client_id.clone(),
             it.host.clone(),
-            names(&it.partitions).join(","),
-            names(&progress.target_partitions).join(","),
+            partition_names(&it.partitions).join(","),
+            partition_names(&progress.target_partitions).join(","),
             progress.epoch.to_string(),
             progress.protocol.to_owned(),
         ]);
     }
-    caption(&mut table, group);
+    set_title_and_footer(&mut table, group);
     table
 }
 
-fn caption(table: &mut Table, group: &Group) {
+fn set_title_and_footer(table: &mut Table, group: &Group) {
     table.title(format!(
         "group {}, {}, {}, coordinator {}, type {}",
         text::escape(&group.group),
@@ -191,20 +191,20 @@ fn caption(table: &mut Table, group: &Group) {
 }
 
 impl Delete {
-    async fn run(self, common: &Common) -> Result<()> {
+    async fn run(self, common: &GlobalOptions) -> Result<()> {
         let names = text::escape(&self.groups.join(", ")).into_owned();
-        common.agree_to_delete(&names, self.yes)?;
+        common.confirm_deletion(&names, self.yes)?;
         let mut client = common.client().await?;
         for group in &self.groups {
             client.delete_group(group).await?;
         }
         let document = json!({ "deleted": self.groups });
-        Ok(common.output().say(&document, || format!("deleted {names}"))?)
+        Ok(common.output().show_message(&document, || format!("deleted {names}"))?)
     }
 }
 
 impl ResetOffsets {
-    async fn run(self, common: &Common) -> Result<()> {
+    async fn run(self, common: &GlobalOptions) -> Result<()> {
         let mut client = common.client().await?;
         let reset = client.plan_reset(&self.group, &self.topic, self.partition, self.to).await?;
         if self.execute {
@@ -220,7 +220,7 @@ impl ResetOffsets {
     }
 }
 
-fn show_reset(output: &Output, reset: &Reset) -> Result<()> {
+fn show_reset(output: &Output, reset: &OffsetReset) -> Result<()> {
     let each = || {
         reset.after.iter().map(|(name, after)| {
             let (topic, partition) = name;

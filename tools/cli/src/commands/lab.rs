@@ -12,17 +12,21 @@ use clap::{Args, Subcommand, ValueEnum};
 use client::Credentials;
 use client::words::plural;
 use cluster::{KafkaRelease, Mode};
-use lab::experiment::{BuiltIn, Experiment, Sweep, TEMPLATE, Timeouts, built_in, line_of};
+use lab::experiment::{
+    BuiltInExperiment, Experiment, Sweep, TEMPLATE, Timeouts, built_in, line_of_key,
+};
 use lab::load::RECORDS_MAX;
-use lab::run::{Folder, Invocation, Plan, RunOptions};
-use lab::system::{ApacheKafka, Described, Janus, System, cannot, check_distinct};
+use lab::run::{Invocation, RunDirectory, RunOptions, RunPlan};
+use lab::system::{
+    ApacheKafka, ExternalCluster, JanusCluster, System, check_distinct, unsupported_reason,
+};
 use serde::Serialize;
 
 use crate::Usage;
-use crate::arguments::Common;
+use crate::arguments::GlobalOptions;
 use crate::commands::temporary_security::TemporarySecurity;
 use crate::commands::up::Interrupts;
-use crate::commands::up::explain_setting;
+use crate::commands::up::validate_setting;
 use crate::output::{Output, Table, confirm};
 
 mod application;
@@ -180,7 +184,7 @@ impl Modes {
 }
 
 impl Lab {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         match self {
             Self::List(List {}) => list(&common.output()),
             Self::New(New { file }) => new(&file, &common.output()),
@@ -194,17 +198,17 @@ impl Lab {
 }
 
 #[derive(Serialize)]
-struct Listed {
+struct ListedExperiment {
     name: &'static str,
     about: String,
     repeats: u32,
 }
 
 fn list(output: &Output) -> Result<()> {
-    let listed: Vec<Listed> = built_in()
+    let listed: Vec<ListedExperiment> = built_in()
         .map(|it| {
             let Experiment { about, repeats, .. } = it.experiment();
-            Listed { name: it.name, about, repeats }
+            ListedExperiment { name: it.name, about, repeats }
         })
         .collect();
     output.show(&listed, || {
@@ -224,12 +228,14 @@ fn new(file: &Path, output: &Output) -> Result<()> {
     let mut made = made.with_context(|| format!("cannot write {shown}"))?;
     std::io::Write::write_all(&mut made, TEMPLATE.as_bytes())?;
     let said = serde_json::json!({ "file": file });
-    output.say(&said, || format!("created {shown}; edit it, then run: janus lab run {shown}"))?;
+    output.show_message(&said, || {
+        format!("created {shown}; edit it, then run: janus lab run {shown}")
+    })?;
     Ok(())
 }
 
 /// An experiment's unparsed definition, either built in or read from a file.
-struct Source {
+struct ExperimentSource {
     /// The name used in reports and output directories.
     name: String,
     /// The path of the experiment file. `None` for a built-in experiment.
@@ -237,20 +243,20 @@ struct Source {
     text: String,
 }
 
-impl From<BuiltIn> for Source {
-    fn from(it: BuiltIn) -> Self {
+impl From<BuiltInExperiment> for ExperimentSource {
+    fn from(it: BuiltInExperiment) -> Self {
         Self { name: it.name.to_owned(), file: None, text: it.text.to_owned() }
     }
 }
 
-impl Source {
+impl ExperimentSource {
     fn find(name_or_file: &str) -> Result<Self, Usage> {
-        if let Some(it) = BuiltIn::find(name_or_file) {
+        if let Some(it) = BuiltInExperiment::find(name_or_file) {
             return Ok(it.into());
         }
         let path = Path::new(name_or_file);
         if !name_or_file.ends_with(".toml") && (path.is_dir() || !path.exists()) {
-            let meant = BuiltIn::nearest(name_or_file);
+            let meant = BuiltInExperiment::closest_name(name_or_file);
             let meant = meant.map_or(".".to_owned(), |name| format!("; did you mean '{name}'?"));
             return Err(Usage::new(format!(
                 "unknown experiment '{name_or_file}'{meant} Run `janus lab list` to list \
@@ -283,12 +289,12 @@ fn parse_override(text: &str) -> Result<(String, String), String> {
 }
 
 /// The command-line spelling of an enum value.
-fn word(value: impl ValueEnum) -> String {
+fn command_line_name(value: impl ValueEnum) -> String {
     value.to_possible_value().map(|it| it.get_name().to_owned()).unwrap_or_default()
 }
 
 impl Run {
-    async fn run(mut self, common: &Common) -> Result<()> {
+    async fn run(mut self, common: &GlobalOptions) -> Result<()> {
         self.choose_credentials(common)?;
         let output = common.output();
         match self.experiment.as_str() {
@@ -298,11 +304,11 @@ impl Run {
             "suite" | "campaigns" if !self.command.is_empty() => {
                 return Err(Usage::new("an application is tested with a single experiment").into());
             }
-            "suite" => return self.suite(&output).await,
-            "campaigns" => return self.campaigns(&output).await,
+            "suite" => return self.run_suite(&output).await,
+            "campaigns" => return self.run_campaigns(&output).await,
             _ => {}
         }
-        let source = Source::find(&self.experiment)?;
+        let source = ExperimentSource::find(&self.experiment)?;
         let experiment = self.experiment(&source, &self.set)?;
         if !self.command.is_empty() {
             return self.test_application(&source, experiment, &output).await;
@@ -312,9 +318,9 @@ impl Run {
             (given, own) => given.or(own),
         };
         if let Some(sweep) = sweep {
-            return self.sweep(&source, &experiment, &sweep, &output).await;
+            return self.run_sweep(&source, &experiment, &sweep, &output).await;
         }
-        let folder = self.folder(&format!("{}-{}", experiment.name, experiment.seed));
+        let folder = self.output_directory(&format!("{}-{}", experiment.name, experiment.seed));
         let plan = self.plan(experiment, &source, self.mode.unwrap_or(Modes::Raft), &folder)?;
         show::show(&show::run(&plan, &mut Interrupts::new()?, &output).await?, &output)
     }
@@ -322,19 +328,19 @@ impl Run {
     /// Parses the experiment, and applies the overrides and the command-line flags.
     fn experiment(
         &self,
-        source: &Source,
+        source: &ExperimentSource,
         overrides: &[(String, String)],
     ) -> Result<Experiment, Usage> {
         let shown = source.file.as_ref().unwrap_or(&source.name);
-        let mut experiment = Experiment::parse_with(shown, &source.text, overrides)
+        let mut experiment = Experiment::parse_with_overrides(shown, &source.text, overrides)
             .map_err(|error| Usage::new(error.to_string()))?;
         experiment.name.clone_from(&source.name);
         for (key, value) in &experiment.cluster.set.0 {
-            explain_setting(key, value).map_err(|error| {
+            validate_setting(key, value).map_err(|error| {
                 let full = format!("cluster.set.{key}");
                 Usage::new(match overrides.iter().any(|(known, _)| *known == full) {
                     true => format!("{shown} with {full}={value}: {error}"),
-                    false => format!("{shown}, line {}: {error}", line_of(&source.text, key)),
+                    false => format!("{shown}, line {}: {error}", line_of_key(&source.text, key)),
                 })
             })?;
         }
@@ -343,7 +349,7 @@ impl Run {
                 "{shown} tests an application; add its command: janus lab run {shown} -- COMMAND"
             )));
         }
-        self.adjust(&mut experiment);
+        self.apply_flags(&mut experiment);
         Ok(experiment)
     }
 
@@ -354,20 +360,20 @@ impl Run {
         let flags = [
             ("--repeats", self.repeats.map(|it| it.to_string())),
             ("--seed", self.seed.map(|it| it.to_string())),
-            ("--timeouts", self.timeouts.map(word)),
+            ("--timeouts", self.timeouts.map(command_line_name)),
             ("--partitions", self.partitions.map(|it| it.to_string())),
         ];
         let set = self.set.iter().map(|(key, value)| ("--set", Some(format!("{key}={value}"))));
         let given =
             flags.into_iter().chain(set).filter_map(|(flag, it)| Some([flag.to_owned(), it?]));
         let secure = self.security.secure.then(|| "--secure".to_owned());
-        let beside = self.beside.iter().map(|name| match release(name) {
+        let beside = self.beside.iter().map(|name| match kafka_release(name) {
             Some(_) => Ok(name.clone()),
             None => absolute(Path::new(name)),
         });
         Ok(Invocation {
             experiment,
-            mode: word(modes),
+            mode: command_line_name(modes),
             beside: beside.collect::<Result<_>>()?,
             options: given.flatten().chain(secure).chain(self.credentials.clone()).collect(),
             only: self.only,
@@ -377,16 +383,16 @@ impl Run {
 
     /// Generates credentials for the clusters that the lab creates. For existing clusters, loads
     /// those of `--command-config` or `--context`.
-    fn choose_credentials(&mut self, common: &Common) -> Result<()> {
-        let described = self.beside.iter().filter(|name| release(name).is_none()).count();
+    fn choose_credentials(&mut self, common: &GlobalOptions) -> Result<()> {
+        let described = self.beside.iter().filter(|name| kafka_release(name).is_none()).count();
         let creates = self.mode != Some(Modes::None) || described < self.beside.len();
-        if creates && common.names_credentials() || !creates && self.security.secure {
+        if creates && common.has_credential_flags() || !creates && self.security.secure {
             let reason = "--secure applies only to clusters that the lab creates, and \
                           --command-config and --context only to described ones (--mode none \
                           --beside FILE); to combine both, set command_config in the description";
             return Err(Usage::new(reason).into());
         }
-        if common.names_credentials() {
+        if common.has_credential_flags() {
             common.load_workload_credentials()?;
             self.credentials = common.credential_arguments();
             self.login = common.credentials();
@@ -397,15 +403,15 @@ impl Run {
     fn plan(
         &self,
         mut experiment: Experiment,
-        source: &Source,
+        source: &ExperimentSource,
         modes: Modes,
         folder: &Path,
-    ) -> Result<Plan> {
+    ) -> Result<RunPlan> {
         experiment.cluster.security = self.security.files();
         let is_set = ["suite", "campaigns"].contains(&self.experiment.as_str());
         let chooses_timeouts = !is_set && self.timeouts.is_none() && !experiment.names_timeouts;
         if chooses_timeouts {
-            let saved = Folder::saved_timeouts(folder).filter(|_| self.resume);
+            let saved = RunDirectory::saved_timeouts(folder).filter(|_| self.resume);
             let equal = (modes == Modes::Both).then_some(Timeouts::Equal);
             experiment.timeouts = saved.or(equal).unwrap_or(experiment.timeouts);
         }
@@ -426,18 +432,19 @@ impl Run {
         }
         let mut systems: Vec<Arc<dyn System>> = Vec::new();
         for mode in modes.all() {
-            systems.push(Arc::new(Janus::new(mode, &experiment)?));
+            systems.push(Arc::new(JanusCluster::new(mode, &experiment)?));
         }
         // When running a set of experiments in both modes, skip raft mode for an experiment that
         // only ZooKeeper mode supports.
-        let is_supported = |it: &Arc<dyn System>| cannot(it.as_ref(), &experiment).is_none();
+        let is_supported =
+            |it: &Arc<dyn System>| unsupported_reason(it.as_ref(), &experiment).is_none();
         let mut modes = modes;
         if is_set && modes == Modes::Both && !is_supported(&systems[0]) {
             systems.remove(0);
             modes = Modes::ZooKeeper;
         }
         for name in &self.beside {
-            systems.push(other(name, &experiment, &self.login)?);
+            systems.push(comparison_system(name, &experiment, &self.login)?);
         }
         let usage = |error: anyhow::Error| Usage::new(format!("{error:#}"));
         check_distinct(&systems).map_err(usage)?;
@@ -445,7 +452,7 @@ impl Run {
             return Err(Usage::new("--mode none requires --beside").into());
         }
         let session_ms = systems.iter().map(|it| it.session_ms()).max().unwrap_or(0);
-        let records = experiment.records(session_ms);
+        let records = experiment.expected_record_count(session_ms);
         if records > RECORDS_MAX {
             let reason = format!(
                 "the experiment would produce {records} records, but the limit is {RECORDS_MAX}; \
@@ -466,14 +473,17 @@ impl Run {
         let mut invocation = self.invocation(source.argument(folder)?, modes)?;
         if chooses_timeouts && (modes == Modes::Both || experiment.timeouts != Timeouts::default())
         {
-            invocation.options.extend(["--timeouts".to_owned(), word(experiment.timeouts)]);
+            invocation
+                .options
+                .extend(["--timeouts".to_owned(), command_line_name(experiment.timeouts)]);
         }
-        let folder = Folder::open(folder, self.resume, &source.text, &options).map_err(usage)?;
+        let folder =
+            RunDirectory::open(folder, self.resume, &source.text, &options).map_err(usage)?;
         let repeats = self.only.map_or_else(|| (1..=experiment.repeats).collect(), |one| vec![one]);
         // Apply a built-in experiment's pass/fail limits only to Janus. Other systems are measured
         // only for comparison.
         let limits_only_janus = source.file.is_none() && modes != Modes::None;
-        let plan = Plan {
+        let plan = RunPlan {
             experiment,
             systems,
             repeats,
@@ -487,7 +497,7 @@ impl Run {
     }
 
     /// Overrides the experiment's settings with the command-line flags.
-    fn adjust(&self, experiment: &mut Experiment) {
+    fn apply_flags(&self, experiment: &mut Experiment) {
         let set = |place: &mut u32, given: Option<u32>| *place = given.unwrap_or(*place);
         set(&mut experiment.repeats, self.repeats);
         set(&mut experiment.load.partitions, self.partitions);
@@ -497,7 +507,7 @@ impl Run {
 
     /// The output directory: `--out`, or else `name`. A number is appended to `name` if that
     /// directory exists, unless the run is being resumed.
-    fn folder(&self, name: &str) -> PathBuf {
+    fn output_directory(&self, name: &str) -> PathBuf {
         if let Some(out) = &self.out {
             return out.clone();
         }
@@ -509,7 +519,7 @@ impl Run {
     }
 }
 
-fn release(name: &str) -> Option<KafkaRelease> {
+fn kafka_release(name: &str) -> Option<KafkaRelease> {
     match name {
         "kafka-4.3" => Some(KafkaRelease::Kafka43),
         "kafka-3.9" => Some(KafkaRelease::Kafka39),
@@ -519,11 +529,15 @@ fn release(name: &str) -> Option<KafkaRelease> {
 
 /// Resolves `name` to a system to compare Janus with: an Apache Kafka release, or an existing
 /// cluster described in a file.
-fn other(name: &str, experiment: &Experiment, login: &Credentials) -> Result<Arc<dyn System>> {
-    if let Some(release) = release(name) {
+fn comparison_system(
+    name: &str,
+    experiment: &Experiment,
+    login: &Credentials,
+) -> Result<Arc<dyn System>> {
+    if let Some(release) = kafka_release(name) {
         return Ok(Arc::new(ApacheKafka::new(release, experiment)?));
     }
-    let described = Described::read(Path::new(name), login)
+    let described = ExternalCluster::read(Path::new(name), login)
         .map_err(|error| Usage::new(format!("{error:#}")))?;
     Ok(Arc::new(described))
 }

@@ -10,12 +10,12 @@ use futures::future::join_all;
 use grpc::client::ControllerClient;
 use grpc::{ChangeModeReply, ChangeModeRequest, DescribeModeReply, DescribeModeRequest};
 use metadata::Mode;
-use metadata::switch::Hint;
+use metadata::switch::StoreHint;
 use serde::Serialize;
 
 use super::recover::{RecoverOptions, recover};
 use super::voters::Controllers;
-use crate::arguments::Common;
+use crate::arguments::GlobalOptions;
 use crate::output::Table;
 use cluster::{Mode as To, OutdatedLine};
 
@@ -111,7 +111,7 @@ struct Status {
     /// How long the last mode switch blocked metadata changes, in milliseconds. `None` unless the
     /// active controller took part in that switch.
     freeze_ms: Option<i64>,
-    controllers: Vec<Follower>,
+    controllers: Vec<ControllerMode>,
     /// Lines of the controllers' configuration files that a mode switch has made obsolete. They do
     /// not prevent a controller from starting.
     outdated: Vec<OutdatedLine>,
@@ -127,7 +127,7 @@ struct Switch {
 }
 
 #[derive(Debug, Serialize)]
-struct Follower {
+struct ControllerMode {
     id: i32,
     mode: Mode,
     generation: u32,
@@ -149,7 +149,7 @@ struct Precondition {
 
 /// The result of a completed switch between ZooKeeper mode and raft mode.
 #[derive(Debug, Serialize)]
-pub(super) struct Switched {
+pub(super) struct SwitchReport {
     from: Mode,
     to: Mode,
     generation: u32,
@@ -165,7 +165,7 @@ pub(super) struct Switched {
 }
 
 impl ModeCommand {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         match self {
             Self::Status(command) => command.run(common).await,
             Self::Plan(command) => command.run(common).await,
@@ -173,9 +173,9 @@ impl ModeCommand {
             Self::Recover(command) => recover(common, command.options).await,
             Self::Abort(_) => {
                 let controllers = Controllers::find(common).await?;
-                let before = Seen::ask(&controllers).await?;
-                change(&controllers, "", "", false).await?;
-                let after = Seen::ask(&controllers).await?.hint;
+                let before = ModeResponses::fetch(&controllers).await?;
+                change_mode(&controllers, "", "", false).await?;
+                let after = ModeResponses::fetch(&controllers).await?.hint;
                 if after.generation > before.hint.generation {
                     bail!(
                         "cannot abort: the cluster has already switched to {} mode",
@@ -183,7 +183,7 @@ impl ModeCommand {
                     );
                 }
                 let document = serde_json::json!({ "aborted": before.hint.target.is_some() });
-                Ok(common.output().say(&document, || match before.hint.target {
+                Ok(common.output().show_message(&document, || match before.hint.target {
                     Some(target) => format!("cancelled the switch to {}", target.mode()),
                     None => "no switch is in progress".into(),
                 })?)
@@ -193,14 +193,14 @@ impl ModeCommand {
 }
 
 impl ModeStatusCommand {
-    async fn run(self, common: &Common) -> Result<()> {
+    async fn run(self, common: &GlobalOptions) -> Result<()> {
         let local = common.local()?;
         if self.write && local.is_none() {
             let reason = "--write requires a local cluster; for a remote cluster, update \
                           zookeeper.connect or controller.quorum.voters manually";
             return Err(crate::Usage::new(reason).into());
         }
-        let mut status = Seen::ask(&Controllers::find(common).await?).await?.status();
+        let mut status = ModeResponses::fetch(&Controllers::find(common).await?).await?.status();
         if let Some(cluster) = local {
             status.outdated = cluster.outdated_lines(self.write)?;
         }
@@ -213,7 +213,7 @@ impl ModeStatusCommand {
 }
 
 /// Warns of a likely mistake in `--zookeeper`. The controllers reject an invalid value.
-fn with_warning(connect: String, common: &Common) -> String {
+fn warn_about_connect_string(connect: String, common: &GlobalOptions) -> String {
     if let Some(warning) =
         config::address::ConnectString::parse(&connect).ok().and_then(|it| it.warning())
     {
@@ -223,14 +223,14 @@ fn with_warning(connect: String, common: &Common) -> String {
 }
 
 impl ModePlanCommand {
-    async fn run(self, common: &Common) -> Result<()> {
+    async fn run(self, common: &GlobalOptions) -> Result<()> {
         let controllers = Controllers::find(common).await?;
         let connect = match self.target.zookeeper {
-            Some(connect) => with_warning(connect, common),
+            Some(connect) => warn_about_connect_string(connect, common),
             // Without `--zookeeper`, use the cluster's current ZooKeeper connection string, if any.
             // `janus mode plan` can then report that the cluster is already in ZooKeeper mode.
             None if self.target.to == To::ZooKeeper => {
-                Seen::ask(&controllers).await?.hint.home.zookeeper_connect().to_owned()
+                ModeResponses::fetch(&controllers).await?.hint.home.zookeeper_connect().to_owned()
             }
             None => String::new(),
         };
@@ -240,7 +240,7 @@ impl ModePlanCommand {
             }
             common.output().note("the switch will start a ZooKeeper ensemble on this machine");
         }
-        let reply = change(&controllers, &self.target.to.to_string(), &connect, true).await?;
+        let reply = change_mode(&controllers, &self.target.to.to_string(), &connect, true).await?;
         let plan = Plan::new(self.target.to, reply);
         common.output().show(&plan, || plan.table())?;
         if plan.possible { Ok(()) } else { bail!("the preconditions for the switch are not met") }
@@ -268,19 +268,19 @@ impl Plan {
 }
 
 impl ModeSwitchCommand {
-    async fn run(self, common: &Common) -> Result<()> {
+    async fn run(self, common: &GlobalOptions) -> Result<()> {
         let (output, to) = (common.output(), self.target.to);
         let controllers = Controllers::find(common).await?;
-        let from = Seen::ask(&controllers).await?.hint.home.mode();
+        let from = ModeResponses::fetch(&controllers).await?.hint.home.mode();
         if from.to_string() == to.to_string() {
             bail!("the cluster is already in {to} mode");
         }
         let progress = output.progress(format!("switching from {from} to {to}"));
         let connect = match self.target.zookeeper {
-            Some(connect) => with_warning(connect, common),
+            Some(connect) => warn_about_connect_string(connect, common),
             None if to == To::ZooKeeper => {
                 progress.set_message("starting a ZooKeeper ensemble");
-                own_ensemble(common).await?
+                start_local_ensemble(common).await?
             }
             None => String::new(),
         };
@@ -288,7 +288,7 @@ impl ModeSwitchCommand {
         let report = switch(&controllers, to, &connect, limit, |step| progress.set_message(step));
         let report = report.await?;
         progress.finish_and_clear();
-        output.say(&report, || report.to_string())?;
+        output.show_message(&report, || report.to_string())?;
         if let Some(cluster) = common.local()?.filter(|_| to == To::Raft) {
             let running = cluster.running_servers()?;
             let unused = running.iter().filter(|it| it.role == cluster::Role::ZooKeeper).count();
@@ -311,15 +311,15 @@ pub(super) async fn switch(
     connect: &str,
     limit: Duration,
     say: impl Fn(String),
-) -> Result<Switched> {
-    let before = Seen::ask(controllers).await?;
-    let plan = Plan::new(to, change(controllers, &to.to_string(), connect, false).await?);
+) -> Result<SwitchReport> {
+    let before = ModeResponses::fetch(controllers).await?;
+    let plan = Plan::new(to, change_mode(controllers, &to.to_string(), connect, false).await?);
     if let Some(problem) = plan.preconditions.iter().find_map(|it| it.problem.as_ref()) {
         bail!("{problem}");
     }
     let deadline = Instant::now() + limit;
     let after = loop {
-        let seen = Seen::ask(controllers).await?;
+        let seen = ModeResponses::fetch(controllers).await?;
         if seen.hint.generation > before.hint.generation && seen.active.is_some() {
             break seen;
         }
@@ -334,10 +334,10 @@ pub(super) async fn switch(
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     };
-    Ok(after.with_freeze(controllers).await?.report(before.hint.home.mode()))
+    Ok(after.wait_for_freeze_duration(controllers).await?.report(before.hint.home.mode()))
 }
 
-impl fmt::Display for Switched {
+impl fmt::Display for SwitchReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let freeze = self.freeze_ms.map_or("an unknown time".into(), |it| format!("{it} ms"));
         write!(
@@ -353,7 +353,7 @@ impl fmt::Display for Switched {
     }
 }
 
-async fn own_ensemble(common: &Common) -> Result<String> {
+async fn start_local_ensemble(common: &GlobalOptions) -> Result<String> {
     match common.local()? {
         Some(cluster) => cluster.start_ensemble().await,
         None => Err(crate::Usage::new(NAME_ENSEMBLE).into()),
@@ -361,20 +361,20 @@ async fn own_ensemble(common: &Common) -> Result<String> {
 }
 
 /// The DescribeMode responses of all controllers.
-pub(super) struct Seen {
+pub(super) struct ModeResponses {
     pub(super) replies: Vec<DescribeModeReply>,
     /// Which metadata store the cluster uses. Controllers can disagree, so this comes from the one
     /// that has seen the latest mode switch or recovery. A tie goes to the active controller.
-    pub(super) hint: Hint,
+    pub(super) hint: StoreHint,
     pub(super) active: Option<DescribeModeReply>,
 }
 
-impl Seen {
+impl ModeResponses {
     /// Queries all controllers, retrying for a while if none responds.
-    pub(super) async fn ask(controllers: &Controllers) -> Result<Self> {
+    pub(super) async fn fetch(controllers: &Controllers) -> Result<Self> {
         let deadline = Instant::now() + ANSWERED_WITHIN;
         loop {
-            match Self::ask_once(controllers).await {
+            match Self::fetch_once(controllers).await {
                 None if Instant::now() < deadline => tokio::time::sleep(POLL_INTERVAL).await,
                 seen => {
                     return seen.context("no controller responds; run `janus status` for details");
@@ -383,7 +383,7 @@ impl Seen {
         }
     }
 
-    async fn ask_once(controllers: &Controllers) -> Option<Self> {
+    async fn fetch_once(controllers: &Controllers) -> Option<Self> {
         let asked = controllers.endpoints().into_values().map(|endpoint| async move {
             let mut client = controllers.connect(&endpoint).await.ok()?;
             let cluster_id = controllers.cluster_id.clone();
@@ -392,15 +392,14 @@ impl Seen {
             Some(client.describe_mode(request).await.ok()?.into_inner())
         });
         let replies: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
-        let known = replies.iter().filter_map(|it| Some((it.active, hint(it)?)));
+        let known = replies.iter().filter_map(|it| Some((it.active, store_hint(it)?)));
         let newest = known.max_by_key(|(active, hint)| (hint.generation, *active));
         let (_, hint) = newest?;
         let active = replies.iter().find(|it| it.active).cloned();
         Some(Self { replies, hint, active })
     }
 
-    /// Whether the cluster is in this mode, or is switching to it.
-    fn goes_to(&self, mode: &str) -> bool {
+    fn is_in_or_switching_to(&self, mode: &str) -> bool {
         let target = self.hint.target.as_ref().unwrap_or(&self.hint.home);
         target.mode().to_string() == mode
     }
@@ -430,11 +429,11 @@ impl Seen {
 
     /// After a mode switch, waits briefly for the controller to process its first command, to learn
     /// how long metadata changes were blocked.
-    async fn with_freeze(self, controllers: &Controllers) -> Result<Self> {
+    async fn wait_for_freeze_duration(self, controllers: &Controllers) -> Result<Self> {
         let (deadline, mut seen) = (Instant::now() + FIRST_ANSWER_WITHIN, self);
         while seen.active.as_ref().is_none_or(|it| it.freeze_ms < 0) && Instant::now() < deadline {
             tokio::time::sleep(POLL_INTERVAL).await;
-            seen = Self::ask(controllers).await?;
+            seen = Self::fetch(controllers).await?;
         }
         Ok(seen)
     }
@@ -459,18 +458,18 @@ impl Seen {
                 .replies
                 .iter()
                 .filter_map(|it| {
-                    let hint = hint(it)?;
+                    let hint = store_hint(it)?;
                     let (mode, generation) = (hint.home.mode(), hint.generation);
-                    Some(Follower { id: it.answered_by, mode, generation })
+                    Some(ControllerMode { id: it.answered_by, mode, generation })
                 })
                 .collect(),
             outdated: Vec::new(),
         }
     }
 
-    fn report(&self, from: Mode) -> Switched {
+    fn report(&self, from: Mode) -> SwitchReport {
         let active = self.active.as_ref();
-        Switched {
+        SwitchReport {
             from,
             to: self.hint.home.mode(),
             generation: self.hint.generation,
@@ -489,12 +488,12 @@ impl Seen {
     }
 }
 
-pub(super) fn hint(reply: &DescribeModeReply) -> Option<Hint> {
+pub(super) fn store_hint(reply: &DescribeModeReply) -> Option<StoreHint> {
     serde_json::from_str(&reply.hint).ok()
 }
 
 /// Sends ChangeMode to the active controller, retrying across failovers.
-async fn change(
+async fn change_mode(
     controllers: &Controllers,
     to: &str,
     connect: &str,
@@ -503,8 +502,8 @@ async fn change(
     let deadline = Instant::now() + CHANGE_TIMEOUT;
     let mut unanswered = false;
     loop {
-        let seen = Seen::ask(controllers).await?;
-        if unanswered && !plan && seen.goes_to(to) {
+        let seen = ModeResponses::fetch(controllers).await?;
+        if unanswered && !plan && seen.is_in_or_switching_to(to) {
             // Report success, because an earlier attempt started the mode switch and only its
             // response was lost.
             return Ok(ChangeModeReply::default());
@@ -521,9 +520,12 @@ async fn change(
                 Ok(reply) if reply.not_active.is_some() => {}
                 // Retry after a failed precondition if an earlier attempt got no response. That
                 // attempt may have started the mode switch, which itself makes a precondition fail.
-                Ok(reply) if unanswered && !is_met(&reply) && Instant::now() < deadline => {}
+                Ok(reply)
+                    if unanswered
+                        && !preconditions_are_met(&reply)
+                        && Instant::now() < deadline => {}
                 Ok(reply) => return Ok(reply),
-                Err(status) if is_answer(&status) => bail!("{}", status.message()),
+                Err(status) if is_controller_response(&status) => bail!("{}", status.message()),
                 Err(_) => unanswered = true,
             }
         }
@@ -534,12 +536,12 @@ async fn change(
     }
 }
 
-fn is_met(reply: &ChangeModeReply) -> bool {
+fn preconditions_are_met(reply: &ChangeModeReply) -> bool {
     reply.preconditions.iter().all(|it| it.problem.is_empty())
 }
 
 /// Whether the status is a controller's response, as opposed to a transport error.
-fn is_answer(status: &tonic::Status) -> bool {
+fn is_controller_response(status: &tonic::Status) -> bool {
     use tonic::Code::{Cancelled, DeadlineExceeded, Internal, Unavailable, Unknown};
     !matches!(status.code(), Cancelled | DeadlineExceeded | Internal | Unavailable | Unknown)
 }

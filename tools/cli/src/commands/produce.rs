@@ -24,13 +24,13 @@ use serde_json::json;
 use self::input::{Input, LINE_BYTES_MAX, ReadAs};
 use self::transaction::Transaction;
 use crate::Usage;
-use crate::arguments::{Common, key_value};
+use crate::arguments::{GlobalOptions, parse_key_value};
 use crate::commands::up::Interrupts;
 use crate::escapes::unescape;
-use crate::librdkafka::Tokens;
+use crate::librdkafka::OAuthContext;
 use crate::output::Output;
 use client::Bootstrap;
-use client::Work;
+use client::ClientActivity;
 use client::words::plural;
 
 /// The producer's `message.max.bytes`: enough for the longest line with its key and headers.
@@ -58,7 +58,7 @@ pub(crate) struct Produce {
     #[arg(long, value_name = "C", value_parser = |text: &str| Ok::<_, Infallible>(unescape(text)))]
     key_separator: Option<String>,
     /// Header to add to every record (repeatable)
-    #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_key_value)]
     header: Vec<(String, String)>,
     /// Partition to produce to [default: chosen by key]
     #[arg(long, value_name = "P")]
@@ -81,13 +81,13 @@ pub(crate) struct Produce {
 
 /// Counts what the brokers acknowledged and keeps the first failure.
 #[derive(Debug, Default)]
-struct Counts {
+struct DeliveryCounts {
     sent: AtomicU64,
     acknowledged: AtomicU64,
     failure: OnceLock<String>,
 }
 
-impl Counts {
+impl DeliveryCounts {
     /// The number of acknowledged records. `None` while no record is in flight.
     fn progress(&self) -> Option<u64> {
         let acknowledged = self.acknowledged.load(Ordering::Relaxed);
@@ -98,9 +98,9 @@ impl Counts {
 /// The producer's callback context. The producer owns it, so the delivery counters are shared
 /// through an `Arc`.
 #[derive(Clone, Debug)]
-struct Deliveries(Arc<Counts>, Tokens);
+struct DeliveryContext(Arc<DeliveryCounts>, OAuthContext);
 
-impl ClientContext for Deliveries {
+impl ClientContext for DeliveryContext {
     const ENABLE_REFRESH_OAUTH_TOKEN: bool = true;
 
     fn generate_oauth_token(
@@ -111,7 +111,7 @@ impl ClientContext for Deliveries {
     }
 }
 
-impl ProducerContext for Deliveries {
+impl ProducerContext for DeliveryContext {
     type DeliveryOpaque = ();
 
     fn delivery(&self, result: &DeliveryResult<'_>, _: ()) {
@@ -126,12 +126,12 @@ impl ProducerContext for Deliveries {
 }
 
 impl Produce {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let transaction = self.transaction()?;
         let bootstrap = common.bootstrap()?;
         // Fail early, with a clear error, if the cluster is unreachable.
         let mut client = common.client().await?;
-        let deliveries = Deliveries(Arc::default(), Tokens(common.credentials()));
+        let deliveries = DeliveryContext(Arc::default(), OAuthContext(common.credentials()));
         let counts = deliveries.0.clone();
         let topic = self.topic.clone();
         let limit = client.wait_policy.limit();
@@ -143,10 +143,10 @@ impl Produce {
         std::thread::spawn(move || {
             ended.send(self.produce(&bootstrap, deliveries, shared.as_deref(), limit, output))
         });
-        let work = Work::Write { topic: topic.clone() };
+        let work = ClientActivity::Write { topic: topic.clone() };
         let gave_up = tokio::select! {
             end = end => end.context("the producer panicked")?.err(),
-            error = client.watch(&work, || counts.progress()) => Some(error),
+            error = client.watch_for_stall(&work, || counts.progress()) => Some(error),
             Some(()) = OptionFuture::from(interrupts.as_mut().map(Interrupts::next)) => {
                 Some(anyhow!("interrupted"))
             }
@@ -164,11 +164,11 @@ impl Produce {
             document["committed"] = true.into();
             return Ok(common
                 .output()
-                .say(&document, || format!("{} committed", plural(sent, "record")))?);
+                .show_message(&document, || format!("{} committed", plural(sent, "record")))?);
         }
-        common
-            .output()
-            .say(&document, || format!("{} acknowledged", plural(acknowledged, "record")))?;
+        common.output().show_message(&document, || {
+            format!("{} acknowledged", plural(acknowledged, "record"))
+        })?;
         match failure {
             Some(reason) if acknowledged < sent => {
                 bail!(
@@ -196,13 +196,13 @@ impl Produce {
     fn produce(
         &self,
         bootstrap: &Bootstrap,
-        deliveries: Deliveries,
+        deliveries: DeliveryContext,
         transaction: Option<&Transaction>,
         limit: Duration,
         output: Output,
     ) -> Result<()> {
         let limit = limit + GRACE;
-        let mut config = ClientConfig::from_iter(bootstrap.credentials.librdkafka());
+        let mut config = ClientConfig::from_iter(bootstrap.credentials.to_librdkafka_settings());
         config
             .set("bootstrap.servers", bootstrap.to_string())
             .set("client.id", "janus")
@@ -222,7 +222,7 @@ impl Produce {
         if let Some(transaction) = transaction {
             transaction.configure(&mut config, limit);
         }
-        let producer: ThreadedProducer<Deliveries> =
+        let producer: ThreadedProducer<DeliveryContext> =
             config.create_with_context(deliveries.clone()).context("cannot create the producer")?;
         let counts = &deliveries.0;
         let separator = self.key_separator.as_deref().unwrap_or_default();
@@ -239,7 +239,7 @@ impl Produce {
         producer.flush(limit + GRACE).context("cannot flush the producer")
     }
 
-    fn send(&self, producer: &ThreadedProducer<Deliveries>, line: &[u8]) -> Result<()> {
+    fn send(&self, producer: &ThreadedProducer<DeliveryContext>, line: &[u8]) -> Result<()> {
         let (key, value) = split_key(line, self.key_separator.as_deref());
         let mut record = BaseRecord::<[u8], [u8]>::to(&self.topic).payload(value);
         if let Some(key) = key {
@@ -286,7 +286,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_stands_before_the_first_separator() {
+    fn a_key_ends_at_the_first_separator() {
         assert_eq!(split_key(b"k:v:w", Some(":")), (Some(&b"k"[..]), &b"v:w"[..]));
         assert_eq!(split_key(b"k=>v", Some("=>")), (Some(&b"k"[..]), &b"v"[..]));
         assert_eq!(split_key(b":v", Some(":")), (Some(&b""[..]), &b"v"[..]));

@@ -6,9 +6,9 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use super::recover::{RecoverOptions, recover};
-use super::status::{probe, word};
+use super::status::{json_name, probe};
 use super::voters::{QuorumAddCommand, QuorumRemoveCommand, QuorumReplaceCommand};
-use crate::arguments::Common;
+use crate::arguments::GlobalOptions;
 use crate::output::Table;
 use cluster::{ControllerRole, Status, Subject};
 
@@ -64,7 +64,7 @@ struct Member {
 }
 
 impl Quorum {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         match self {
             Self::Status(_) => {}
             Self::Add(command) => command.run(common).await?,
@@ -84,7 +84,7 @@ impl QuorumStatus {
                 matches!(it.subject, Subject::Cluster | Subject::Store | Subject::Controllers)
             });
             let causes = [
-                status.unreachable().map(str::to_owned),
+                status.unreachable_error().map(str::to_owned),
                 problem.map(ToString::to_string),
                 status
                     .unchecked
@@ -127,7 +127,7 @@ fn table(status: &QuorumStatus) -> Table {
     for it in &status.members {
         table.row([
             it.id.to_string(),
-            word(&it.role),
+            json_name(&it.role),
             if it.voter { "yes" } else { "no" }.to_owned(),
             it.endpoint.clone(),
             it.log_end_offset.map_or_else(dash, |offset| offset.to_string()),

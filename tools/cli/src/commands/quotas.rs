@@ -11,7 +11,7 @@ use security::{QuotaEntity, QuotaKey, Rate};
 use serde_json::{Value, json};
 
 use crate::Usage;
-use crate::arguments::{Common, key_value};
+use crate::arguments::{GlobalOptions, parse_key_value};
 use crate::output::Table;
 
 /// List, set and remove client quotas
@@ -30,7 +30,7 @@ pub(crate) enum Quotas {
         entity: Entity,
         /// Quotas to set: producer_byte_rate, consumer_byte_rate, request_percentage,
         /// controller_mutation_rate or connection_creation_rate
-        #[arg(required = true, value_name = "KEY=VALUE", value_parser = quota)]
+        #[arg(required = true, value_name = "KEY=VALUE", value_parser = parse_quota)]
         quotas: Vec<(QuotaKey, Rate)>,
     },
     /// Remove quotas
@@ -82,7 +82,7 @@ impl Entity {
 }
 
 impl Quotas {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let (entity, changes): (_, Vec<_>) = match self {
             Self::List(filter) => return list(common, &filter).await,
             Self::Set { entity, quotas } => {
@@ -101,7 +101,7 @@ impl Quotas {
 }
 
 async fn alter(
-    common: &Common,
+    common: &GlobalOptions,
     entity: &QuotaEntity,
     changes: &[(QuotaKey, Option<Rate>)],
 ) -> Result<()> {
@@ -122,8 +122,9 @@ async fn alter(
     }
     let request = AlterClientQuotasRequest { entries: vec![entry], validate_only: false };
     let mut client = common.client().await?;
-    let response =
-        client.administer(&request, |it| it.entries.first().map_or(0, |it| it.error_code)).await?;
+    let response = client
+        .route_to_controller(&request, |it| it.entries.first().map_or(0, |it| it.error_code))
+        .await?;
     let result = response.entries.first().context("the broker returned an empty response")?;
     check(
         format!("cannot change the quotas of {entity}"),
@@ -132,12 +133,12 @@ async fn alter(
     )?;
     let rows: Vec<Value> = changes
         .iter()
-        .map(|(key, rate)| document(entity, key.name(), rate.map(Rate::get)))
+        .map(|(key, rate)| quota_json(entity, key.name(), rate.map(Rate::get)))
         .collect();
-    Ok(common.output().say(&rows, || format!("changed the quotas of {entity}"))?)
+    Ok(common.output().show_message(&rows, || format!("changed the quotas of {entity}"))?)
 }
 
-async fn list(common: &Common, filter: &Entity) -> Result<()> {
+async fn list(common: &GlobalOptions, filter: &Entity) -> Result<()> {
     // Match type 0 is an exact name, and 1 is the default entity.
     let components = filter.parts().map(|(kind, name)| ComponentData {
         entity_type: kind.into(),
@@ -156,7 +157,7 @@ async fn list(common: &Common, filter: &Entity) -> Result<()> {
             .extend(entry.values.iter().map(|it| ((entity.clone(), it.key.to_string()), it.value)));
     }
     let rows: Vec<Value> =
-        quotas.iter().map(|((entity, key), value)| document(entity, key, Some(*value))).collect();
+        quotas.iter().map(|((entity, key), value)| quota_json(entity, key, Some(*value))).collect();
     Ok(common.output().show(&rows, || {
         let mut table = Table::new(["entity", "key", "value"]);
         for ((entity, key), value) in &quotas {
@@ -167,11 +168,11 @@ async fn list(common: &Common, filter: &Entity) -> Result<()> {
 }
 
 /// Formats one quota as JSON. A null entity name means the default quota.
-fn document(entity: &QuotaEntity, key: &str, value: Option<f64>) -> Value {
+fn quota_json(entity: &QuotaEntity, key: &str, value: Option<f64>) -> Value {
     json!({ "entity": Value::from_iter(entity.parts()), "key": key, "value": value })
 }
 
-fn quota(text: &str) -> Result<(QuotaKey, Rate)> {
-    let (key, value) = key_value(text)?;
+fn parse_quota(text: &str) -> Result<(QuotaKey, Rate)> {
+    let (key, value) = parse_key_value(text)?;
     Ok((key.parse()?, value.try_into()?))
 }

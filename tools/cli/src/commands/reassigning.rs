@@ -4,7 +4,7 @@
 use clap::Args;
 use client::placement::Placement;
 use client::words::{brokers, bytes, plural};
-use client::{Client, Layout, MoveProgress};
+use client::{Client, MoveProgress, ReplicaLayout};
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 
@@ -31,14 +31,18 @@ fn parse_rate(text: &str) -> Result<u64, Usage> {
 }
 
 /// Adds partition sizes and cordoned brokers to `layout`. Warns if a broker reports no sizes.
-pub(super) async fn inspect(output: &Output, client: &mut Client, layout: &mut Layout) {
+pub(super) async fn inspect_brokers(
+    output: &Output,
+    client: &mut Client,
+    layout: &mut ReplicaLayout,
+) {
     let unknown = client.inspect_brokers(layout).await;
     if !unknown.is_empty() {
         output.warn(format!("cannot read the partition sizes on {}", brokers(&unknown)));
     }
 }
 
-pub(super) fn warn_of_lost_racks(output: &Output, layout: &Layout, moves: &[Placement]) {
+pub(super) fn warn_of_lost_racks(output: &Output, layout: &ReplicaLayout, moves: &[Placement]) {
     let affected: Vec<&Placement> = moves.iter().filter(|it| layout.loses_rack(it)).collect();
     if let Some(first) = affected.first() {
         output.warn(format!(
@@ -58,7 +62,7 @@ pub(super) fn plan_json(moves: &[Placement]) -> Vec<Value> {
 }
 
 /// Formats a partition and its target replicas as an indented line.
-pub(super) fn line(placement: &Placement) -> String {
+pub(super) fn format_placement(placement: &Placement) -> String {
     let replicas: Vec<String> = placement.replicas.iter().map(i32::to_string).collect();
     format!("\n  {}-{} to {}", placement.topic, placement.partition, replicas.join(","))
 }

@@ -9,11 +9,11 @@ use clap::Args;
 use client::words::plural;
 use cluster::tool_credentials;
 use indicatif::ProgressBar;
-use recovery::{Cluster, Export, Operator, Options, Plan, Report, Waiting};
+use recovery::{Cluster, ExportedMetadata, Operator, Options, Plan, Report, WaitingPartition};
 
 use super::metadata::read_export;
 use super::voters::{Controllers, parse_voter};
-use crate::arguments::Common;
+use crate::arguments::GlobalOptions;
 use crate::output::{Output, confirm, print_stderr};
 use crate::{AlreadyReported, Usage};
 
@@ -48,14 +48,18 @@ pub(super) struct RecoverOptions {
     cluster_id: Option<String>,
 }
 
-pub(super) async fn recover(common: &Common, flags: RecoverOptions) -> Result<()> {
+pub(super) async fn recover(common: &GlobalOptions, flags: RecoverOptions) -> Result<()> {
     let output = common.output();
     let export = flags.from.as_ref().map(|path| {
         let (header, image) = read_export(path)?;
-        anyhow::Ok(Export { name: path.display().to_string(), position: header.position(), image })
+        anyhow::Ok(ExportedMetadata {
+            name: path.display().to_string(),
+            position: header.position(),
+            image,
+        })
     });
     let export = export.transpose()?;
-    let cluster = find(common, &flags, export.as_ref()).await?;
+    let cluster = find_cluster(common, &flags, export.as_ref()).await?;
     let options =
         Options { export, copy: flags.copy.clone(), accept_data_loss: flags.accept_data_loss };
     let progress = output.progress("recovering");
@@ -63,11 +67,11 @@ pub(super) async fn recover(common: &Common, flags: RecoverOptions) -> Result<()
     let result = recovery::recover(&cluster, &options, &mut terminal).await;
     terminal.progress.finish_and_clear();
     if let Some(plan) = terminal.plan.filter(|_| flags.dry_run) {
-        return Ok(output.say(&plan, || describe(&plan, flags.accept_data_loss))?);
+        return Ok(output.show_message(&plan, || describe(&plan, flags.accept_data_loss))?);
     }
     terminal.confirmed?;
     let report = result?;
-    output.say(&report, || summarize(&report))?;
+    output.show_message(&report, || summarize(&report))?;
     if flags.accept_data_loss && !report.silent_brokers.is_empty() {
         output.note(
             "a partition with fewer running replicas than min.insync.replicas rejects acks=all and hides its newest \
@@ -86,14 +90,18 @@ pub(super) async fn recover(common: &Common, flags: RecoverOptions) -> Result<()
     if report.result == "recovered" { Ok(()) } else { Err(AlreadyReported.into()) }
 }
 
-async fn find(common: &Common, flags: &RecoverOptions, export: Option<&Export>) -> Result<Cluster> {
+async fn find_cluster(
+    common: &GlobalOptions,
+    flags: &RecoverOptions,
+    export: Option<&ExportedMetadata>,
+) -> Result<Cluster> {
     if flags.controllers.is_empty() {
         let controllers = Controllers::find(common).await;
         return Ok(controllers
             .context(
                 "find the controllers (or pass --controllers ID@HOST:PORT,... and --cluster-id ID)",
             )?
-            .cluster());
+            .to_recovery_cluster());
     }
     let exported = export.and_then(|it| it.image.cluster_id.as_deref());
     let cluster_id = flags.cluster_id.as_deref().or(exported);
@@ -261,8 +269,9 @@ fn summarize(report: &Report) -> String {
     // Advise starting the missing brokers, unless all partitions that wait for them belong to
     // topics that the recovery omitted. The recovery plan, printed earlier, already covers those
     // topics.
-    let is_omitted =
-        |it: &Waiting| report.omitted_topics.iter().any(|omitted| omitted.topic == it.topic);
+    let is_omitted = |it: &WaitingPartition| {
+        report.omitted_topics.iter().any(|omitted| omitted.topic == it.topic)
+    };
     if !report.waiting.iter().all(is_omitted) {
         lines.push(
             "start these brokers with their disks (upgrade those of an earlier release); if the disks are lost, run \
@@ -281,9 +290,9 @@ fn summarize(report: &Report) -> String {
 
 /// Lists the partitions that cannot be recovered until certain brokers return, with one line for
 /// each set of brokers.
-fn waiting_lines(waiting: &[Waiting], verb: &str) -> Vec<String> {
+fn waiting_lines(waiting: &[WaitingPartition], verb: &str) -> Vec<String> {
     let mut groups: BTreeMap<Vec<i32>, Vec<String>> = BTreeMap::new();
-    for Waiting { topic, partition, brokers } in waiting {
+    for WaitingPartition { topic, partition, brokers } in waiting {
         groups
             .entry(brokers.clone())
             .or_default()

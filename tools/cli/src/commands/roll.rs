@@ -11,9 +11,9 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::can_stop::{require_safe, wait};
-use super::status::{POLL_INTERVAL, probe, word};
+use super::status::{POLL_INTERVAL, json_name, probe};
 use crate::Usage;
-use crate::arguments::Common;
+use crate::arguments::GlobalOptions;
 
 /// Restart the controllers and brokers one at a time, each when it can stop, then restore the preferred leaders
 #[derive(Debug, Args)]
@@ -51,7 +51,7 @@ struct Step {
 }
 
 impl Roll {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         self.check_command(common)?;
         let (output, mut probe) = (common.output(), probe(common)?);
         let status = probe.status().await?;
@@ -107,10 +107,10 @@ impl Roll {
         }
         progress.finish_and_clear();
         let document = json!({ "servers": steps, "elected": elected, "done": !self.dry_run });
-        Ok(output.say(&document, || self.summary(&steps))?)
+        Ok(output.show_message(&document, || self.summary(&steps))?)
     }
 
-    fn check_command(&self, common: &Common) -> Result<()> {
+    fn check_command(&self, common: &GlobalOptions) -> Result<()> {
         let problem = match &self.restart_command {
             None if common.local()?.is_none() => "a remote cluster needs --restart-command",
             Some(it) if !it.contains("{id}") && !it.contains("{host}") => {
@@ -126,7 +126,7 @@ impl Roll {
 
     /// Orders the restarts: standby controllers, the active controller, then the brokers.
     fn plan(&self, status: &Status) -> Result<Vec<Step>> {
-        if let Some(problem) = status.unreachable() {
+        if let Some(problem) = status.unreachable_error() {
             bail!("{problem}");
         }
         let mut controllers = Vec::from_iter(&status.controllers);
@@ -151,7 +151,7 @@ impl Roll {
 
     async fn restart(
         &self,
-        common: &Common,
+        common: &GlobalOptions,
         probe: &mut Probe,
         step: &mut Step,
         wait_policy: &WaitPolicy,
@@ -167,7 +167,7 @@ impl Roll {
             Some(command) => run_shell(command).await?,
             None => drop(common.cluster_to_start()?.restart(server).await?),
         }
-        let mut wait = wait_policy.wait();
+        let mut wait = wait_policy.start();
         loop {
             let status = probe.status().await?;
             let now = incarnation(&status, server);
@@ -176,7 +176,7 @@ impl Roll {
                 step.confirmed = before.is_some();
                 return Ok(());
             }
-            wait.still_waiting(&match is_up(&status, server) {
+            wait.record_stall(&match is_up(&status, server) {
                 true => format!("{server} still runs its old process"),
                 false => format!("{server} is not running yet"),
             })?;
@@ -196,7 +196,7 @@ impl Roll {
     }
 }
 
-async fn is_healing_paused(common: &Common, bootstrap: &Bootstrap) -> Result<bool> {
+async fn is_healing_paused(common: &GlobalOptions, bootstrap: &Bootstrap) -> Result<bool> {
     let configs =
         common.client_of(bootstrap).await?.describe_configs(&Resource::broker_default()).await?;
     let value = configs
@@ -208,10 +208,9 @@ async fn is_healing_paused(common: &Common, bootstrap: &Bootstrap) -> Result<boo
 
 fn is_up(status: &Status, ServerId { role, id }: ServerId) -> bool {
     match role {
-        Role::Broker => status
-            .brokers
-            .iter()
-            .any(|it| it.id == id && it.state == BrokerState::Running && !it.contact.is_lost()),
+        Role::Broker => status.brokers.iter().any(|it| {
+            it.id == id && it.state == BrokerState::Running && !it.contact.is_unresponsive()
+        }),
         _ => status.controllers.iter().any(|it| {
             it.id == id && it.role != ControllerRole::Down && it.in_contact == Some(true)
         }),
@@ -236,8 +235,9 @@ fn expand(template: &str, server: ServerId, host: &str) -> Result<String> {
         is_plain || !template.contains("{host}"),
         "{server} advertises the invalid host {host:?}"
     );
-    let command =
-        template.replace("{role}", &word(&server.role)).replace("{id}", &server.id.to_string());
+    let command = template
+        .replace("{role}", &json_name(&server.role))
+        .replace("{id}", &server.id.to_string());
     Ok(command.replace("{host}", host))
 }
 

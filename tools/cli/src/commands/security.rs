@@ -4,11 +4,13 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use cluster::secure::{CLIENT_PROPERTIES, Certificates, LIBRDKAFKA_PROPERTIES, SecurityFiles};
+use cluster::secure::{
+    CLIENT_PROPERTIES, CertificateOptions, LIBRDKAFKA_PROPERTIES, SecurityFiles,
+};
 use serde_json::json;
 
 use crate::Usage;
-use crate::arguments::Common;
+use crate::arguments::GlobalOptions;
 
 /// Set up TLS, SASL and ACLs
 #[derive(Debug, Subcommand)]
@@ -41,7 +43,7 @@ pub(crate) struct Init {
 }
 
 impl Security {
-    pub(crate) fn run(self, common: &Common) -> Result<()> {
+    pub(crate) fn run(self, common: &GlobalOptions) -> Result<()> {
         let Self::Init(Init { out, hosts, install_dir, days, renew }) = self;
         let hosts = match hosts.is_empty() {
             true => SecurityFiles::default_hosts(&out)?,
@@ -55,7 +57,7 @@ impl Security {
             return Err(Usage::new(reason).into());
         }
         let install_directory = install_dir.as_deref();
-        let wanted = Certificates { hosts: &hosts, install_directory, days, renew };
+        let wanted = CertificateOptions { hosts: &hosts, install_directory, days, renew };
         let files = SecurityFiles::create(&out, &wanted)?;
         let path = |name| files.path(name).display().to_string();
         let (java, librdkafka) = (path(CLIENT_PROPERTIES), path(LIBRDKAFKA_PROPERTIES));
@@ -67,7 +69,7 @@ impl Security {
             "librdkafka_properties": librdkafka,
             "hosts": per_host.collect::<Vec<_>>(),
         });
-        Ok(common.output().say(&document, || {
+        Ok(common.output().show_message(&document, || {
             if renew {
                 return format!(
                     "renewed the certificates of the administrator and of {}\n\

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use client::{Bootstrap, Credentials};
 use cluster::{LocalCluster, ServerId};
-use console::{Address, Observer};
-use demo::Picture;
+use console::{ClusterMonitor, ConsoleListener};
+use demo::ShopSnapshot;
 use tokio::task::JoinSet;
 
 use crate::commands::console::bind_default_port;
@@ -22,12 +22,15 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// The demo's web page, which is served until this value is dropped.
 pub(crate) struct Page {
     pub url: String,
-    observer: Arc<Observer>,
+    observer: Arc<ClusterMonitor>,
     _tasks: JoinSet<()>,
 }
 
 /// Binds the page's port and prints its URL.
-pub(crate) async fn announce(credentials: &Credentials, output: &Output) -> Result<Address> {
+pub(crate) async fn announce(
+    credentials: &Credentials,
+    output: &Output,
+) -> Result<ConsoleListener> {
     let address = bind_default_port(credentials).await?;
     output.note(format!("Demo console: {}#shop", address.url));
     Ok(address)
@@ -36,12 +39,12 @@ pub(crate) async fn announce(credentials: &Credentials, output: &Output) -> Resu
 impl Page {
     /// Serves the demo page. Visitors can modify the cluster only if the demo created it (`local`).
     pub(crate) fn open(
-        address: Address,
+        address: ConsoleListener,
         bootstrap: &Bootstrap,
         local: Option<&LocalCluster>,
     ) -> Self {
         let url = format!("{}#shop", address.url);
-        let observer = Observer::new(bootstrap.clone(), local.cloned());
+        let observer = ClusterMonitor::new(bootstrap.clone(), local.cloned());
         let mut tasks = JoinSet::new();
         let watcher = observer.clone();
         tasks.spawn(async move { watcher.run().await });
@@ -50,16 +53,18 @@ impl Page {
     }
 
     /// A callback that publishes snapshots of the shop to the page.
-    pub(crate) fn on_snapshot(&self) -> Box<dyn Fn(Picture) + Send> {
+    pub(crate) fn on_snapshot(&self) -> Box<dyn Fn(ShopSnapshot) + Send> {
         let observer = self.observer.clone();
         Box::new(move |picture| {
-            observer.show_shop(serde_json::to_value(picture).expect("a picture is plain data"));
+            observer.publish_demo_snapshot(
+                serde_json::to_value(picture).expect("a picture is plain data"),
+            );
         })
     }
 }
 
 /// Restarts killed servers and heals network partitions after a delay. Never returns.
-pub(crate) async fn start_again(cluster: &LocalCluster) {
+pub(crate) async fn heal_faults_forever(cluster: &LocalCluster) {
     let mut dead: BTreeMap<ServerId, Instant> = BTreeMap::new();
     let mut cut_since: Option<Instant> = None;
     loop {

@@ -8,7 +8,7 @@ use indicatif::{HumanBytes, ProgressBar};
 use serde::Serialize;
 
 use super::voters::parse_voter;
-use crate::arguments::Common;
+use crate::arguments::GlobalOptions;
 use crate::output::{Format, Table};
 use crate::{AlreadyReported, Usage};
 use client::words::plural;
@@ -49,7 +49,7 @@ pub(super) struct ProbeOptions {
 }
 
 impl ProbeOptions {
-    pub(super) fn probe(&self, common: &Common) -> Result<Probe> {
+    pub(super) fn probe(&self, common: &GlobalOptions) -> Result<Probe> {
         let probe = probe(common)?;
         Ok(match self.response_timeout_ms {
             Some(ms) => probe.with_response_timeout(Duration::from_millis(ms)),
@@ -59,10 +59,10 @@ impl ProbeOptions {
 }
 
 impl StatusCommand {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let output = common.output();
         let (mut probe, mut wait) =
-            (self.options.probe(common)?, common.wait_policy(&ProgressBar::hidden()).wait());
+            (self.options.probe(common)?, common.wait_policy(&ProgressBar::hidden()).start());
         if let Some(cluster_id) = self.cluster_id {
             if common.local()?.is_none() && common.secret()?.is_none() {
                 return Err(Usage::new("--controllers needs --secret-file").into());
@@ -72,7 +72,7 @@ impl StatusCommand {
         }
         let mut status = probe.status().await?;
         while self.wait && status.health != Health::Healthy {
-            if wait.still_waiting(status.problems.first().map_or("", String::as_str)).is_err() {
+            if wait.record_stall(status.problems.first().map_or("", String::as_str)).is_err() {
                 output.note(format!(
                     "not healthy after {} s (--timeout)",
                     common.timeout().as_secs()
@@ -82,9 +82,9 @@ impl StatusCommand {
             tokio::time::sleep(POLL_INTERVAL).await;
             status = probe.status().await?;
         }
-        if let Some(problem) = status.unreachable() {
+        if let Some(problem) = status.unreachable_error() {
             if output.format == Format::Json {
-                output.say(&status, String::new)?;
+                output.show_message(&status, String::new)?;
             }
             bail!("{problem}");
         }
@@ -111,7 +111,7 @@ impl StatusCommand {
 }
 
 /// Fetches the status for other commands. Fails if the cluster is unreachable.
-pub(super) async fn fetch(common: &Common) -> Result<Status> {
+pub(super) async fn fetch(common: &GlobalOptions) -> Result<Status> {
     match common.local()? {
         Some(cluster) => cluster.status().await,
         None => Status::fetch(&common.bootstrap()?, common.secret()?.as_ref()).await,
@@ -119,7 +119,7 @@ pub(super) async fn fetch(common: &Common) -> Result<Status> {
 }
 
 /// Creates a status probe for the selected cluster, local or remote.
-pub(super) fn probe(common: &Common) -> Result<Probe> {
+pub(super) fn probe(common: &GlobalOptions) -> Result<Probe> {
     Ok(match common.local()? {
         Some(cluster) => Probe::local(cluster),
         None => Probe::remote(&common.bootstrap()?, common.secret()?),
@@ -129,7 +129,7 @@ pub(super) fn probe(common: &Common) -> Result<Probe> {
 fn table(status: &Status) -> Table {
     let headers = ["server", "state", "address", "pid", "epoch", "leaders", "replicas", "size"];
     let mut table = Table::new(headers);
-    let pid = |pid: Option<i32>| optional(pid);
+    let pid = |pid: Option<i32>| or_dash(pid);
     let used = status.zookeeper.iter().flat_map(|zookeeper| &zookeeper.servers);
     let unused = status.unused_zookeeper.iter().map(|it| (it, "unused"));
     for (it, role) in used.map(|it| (it, it.role.as_str())).chain(unused) {
@@ -141,10 +141,10 @@ fn table(status: &Status) -> Table {
         let epoch = status.controller.filter(|active| active.id == it.id).map(|it| it.epoch);
         table.row([
             format!("controller {}", it.id),
-            word(&it.role),
+            json_name(&it.role),
             it.endpoint.clone(),
             pid(it.pid),
-            optional(epoch),
+            or_dash(epoch),
             dash(),
             dash(),
             dash(),
@@ -153,13 +153,13 @@ fn table(status: &Status) -> Table {
     for it in &status.brokers {
         table.row([
             format!("broker {}", it.id),
-            word(&it.state),
+            json_name(&it.state),
             if it.port == 0 { dash() } else { format!("{}:{}", it.host, it.port) },
             pid(it.pid),
-            optional(it.epoch),
+            or_dash(it.epoch),
             it.leaders.to_string(),
             it.replicas.to_string(),
-            optional(it.size_bytes.map(HumanBytes)),
+            or_dash(it.size_bytes.map(HumanBytes)),
         ]);
     }
     table.title(title(status));
@@ -168,8 +168,8 @@ fn table(status: &Status) -> Table {
             "{}, {}, {} under-replicated, {} offline",
             plural(topics, "topic"),
             plural(partitions, "partition"),
-            optional(status.under_replicated),
-            optional(status.offline)
+            or_dash(status.under_replicated),
+            or_dash(status.offline)
         ));
     }
     table
@@ -185,7 +185,7 @@ fn title(status: &Status) -> String {
             };
             [vec![summary.to_owned()], status.problems.clone()].concat().join("\n  but: ")
         }
-        health => format!("{}: {}", word(&health), status.problems.join("\n  also: ")),
+        health => format!("{}: {}", json_name(&health), status.problems.join("\n  also: ")),
     };
     let unchecked: String = status
         .unchecked
@@ -194,7 +194,7 @@ fn title(status: &Status) -> String {
         .map(|it| ["\n  note: ", &it.to_string()].concat())
         .collect();
     let mode = status.mode.as_deref().unwrap_or("-");
-    let generation = optional(status.generation);
+    let generation = or_dash(status.generation);
     let builds =
         status.features.as_ref().map(|it| format!(", {}", it.summary())).unwrap_or_default();
     format!(
@@ -207,12 +207,12 @@ fn dash() -> String {
     "-".to_owned()
 }
 
-fn optional<T: ToString>(value: Option<T>) -> String {
+fn or_dash<T: ToString>(value: Option<T>) -> String {
     value.map_or_else(dash, |value| value.to_string())
 }
 
 /// The name of an enum value, as in the JSON output.
-pub(super) fn word<T: Serialize>(value: &T) -> String {
+pub(super) fn json_name<T: Serialize>(value: &T) -> String {
     match serde_json::to_value(value) {
         Ok(serde_json::Value::String(word)) => word,
         _ => dash(),

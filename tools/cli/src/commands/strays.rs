@@ -17,8 +17,8 @@ use strays::{
 };
 
 use super::status;
-use crate::Unknown;
-use crate::arguments::Common;
+use crate::Inconclusive;
+use crate::arguments::GlobalOptions;
 use crate::output::{Table, confirm};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -102,13 +102,13 @@ impl Target {
     /// Fetches each broker's report, which lists its stray logs (kept but not served), followers
     /// that stopped replicating, and offline replicas. `part` selects one of these lists. Fails if
     /// that list is empty on every broker.
-    async fn survey<T>(
+    async fn fetch_reports<T>(
         &self,
-        common: &Common,
+        common: &GlobalOptions,
         noun: &str,
         part: fn(&Report) -> &Vec<T>,
-    ) -> Result<Survey> {
-        let survey = Survey::take(common, &self.filter.select(self.name.clone())).await?;
+    ) -> Result<BrokerReports> {
+        let survey = BrokerReports::fetch(common, &self.filter.select(self.name.clone())).await?;
         if survey.all(part).is_empty() {
             survey.check_complete()?;
             bail!("no {noun} matches; see `janus strays list`");
@@ -147,7 +147,7 @@ fn topic_name(text: &str) -> Result<String> {
 }
 
 impl Strays {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         match self {
             Self::List(it) => it.run(common).await,
             Self::Restore(it) => it.run(common).await,
@@ -159,7 +159,7 @@ impl Strays {
 
 /// The brokers' reports on the selected replicas and strays (logs kept but not served).
 #[derive(Default)]
-struct Survey {
+struct BrokerReports {
     reports: BTreeMap<i32, Report>,
     addresses: BTreeMap<i32, String>,
     /// The error of each broker that could not be queried, by broker ID.
@@ -168,10 +168,10 @@ struct Survey {
     timeout: Duration,
 }
 
-impl Survey {
+impl BrokerReports {
     /// Collects the brokers' reports. Includes fenced brokers, because one with a full disk may
     /// need its stray logs deleted.
-    async fn take(common: &Common, selection: &Selection) -> Result<Self> {
+    async fn fetch(common: &GlobalOptions, selection: &Selection) -> Result<Self> {
         let mut brokers = status::fetch(common).await?.brokers;
         brokers.retain(|it| selection.broker.is_none_or(|id| id == it.id));
         ensure!(!brokers.is_empty(), "no such broker; see `janus brokers list`");
@@ -193,10 +193,10 @@ impl Survey {
                         .insert(id, format!("broker {id}: its address leads to broker {other}"));
                 }
                 Ok(mut report) => {
-                    report.strays.retain(|it| selection.has_stray(id, it));
+                    report.strays.retain(|it| selection.matches_stray(id, it));
                     report.strays.sort_by_cached_key(|it| (it.topic.clone(), it.partition));
-                    report.halted.retain(|it| selection.has_halted(id, it));
-                    report.offline.retain(|it| selection.has_offline(id, it));
+                    report.halted.retain(|it| selection.matches_halted(id, it));
+                    report.offline.retain(|it| selection.matches_offline(id, it));
                     survey.reports.insert(id, report);
                 }
                 Err(error) => drop(survey.failures.insert(id, format!("{error:#}"))),
@@ -228,7 +228,7 @@ impl Survey {
             return Ok(());
         }
         let failures: Vec<&str> = self.failures.values().map(String::as_str).collect();
-        Err(Unknown(format!(
+        Err(Inconclusive(format!(
             "not all brokers reported their strays (see `janus status`): {}",
             failures.join("; ")
         ))
@@ -237,7 +237,7 @@ impl Survey {
 }
 
 /// Converts items to JSON, adding each one's broker ID and formatting topic IDs as Kafka does.
-fn documents<T: Serialize>(items: &[(i32, &T)]) -> Vec<Value> {
+fn to_json<T: Serialize>(items: &[(i32, &T)]) -> Vec<Value> {
     let document = |(broker, item): &(i32, &T)| {
         let mut document = json!(item);
         let topic_id = document["topic_id"].as_str().and_then(|it| it.parse::<Uuid>().ok());
@@ -248,22 +248,22 @@ fn documents<T: Serialize>(items: &[(i32, &T)]) -> Vec<Value> {
     items.iter().map(document).collect()
 }
 
-fn offsets(start: i64, end: i64) -> String {
+fn format_offset_range(start: i64, end: i64) -> String {
     if start < end { format!("{start}-{}", end - 1) } else { "-".to_owned() }
 }
 
 impl List {
-    async fn run(self, common: &Common) -> Result<()> {
-        let survey = Survey::take(common, &self.filter.select(self.name)).await?;
+    async fn run(self, common: &GlobalOptions) -> Result<()> {
+        let survey = BrokerReports::fetch(common, &self.filter.select(self.name)).await?;
         let (strays, halted, offline) = (
             survey.all(|it| &it.strays),
             survey.all(|it| &it.halted),
             survey.all(|it| &it.offline),
         );
         let document = json!({
-            "strays": documents(&strays),
-            "halted": documents(&halted),
-            "offline": documents(&offline),
+            "strays": to_json(&strays),
+            "halted": to_json(&halted),
+            "offline": to_json(&offline),
             "unreachable_brokers": Vec::from_iter(survey.failures.keys()),
         });
         common.output().show(&document, || {
@@ -287,7 +287,7 @@ impl List {
                 };
             for (broker, it) in &strays {
                 let (offsets, size) = (
-                    offsets(it.start_offset, it.end_offset),
+                    format_offset_range(it.start_offset, it.end_offset),
                     HumanBytes(it.size_bytes).to_string(),
                 );
                 row(
@@ -299,7 +299,7 @@ impl List {
                 );
             }
             for (broker, it) in &halted {
-                let offsets = offsets(it.start_offset, it.end_offset);
+                let offsets = format_offset_range(it.start_offset, it.end_offset);
                 let advice = "the leader lacks these records; use `restore --replace` or `resume`";
                 row(
                     broker,
@@ -325,9 +325,9 @@ impl List {
 }
 
 impl Restore {
-    async fn run(self, common: &Common) -> Result<()> {
+    async fn run(self, common: &GlobalOptions) -> Result<()> {
         let (output, selection) = (common.output(), self.filter.select(Some(self.name)));
-        let survey = Survey::take(common, &selection).await?;
+        let survey = BrokerReports::fetch(common, &selection).await?;
         if !self.allow_missing
             && let Err(error) = survey.check_complete()
         {
@@ -351,7 +351,7 @@ impl Restore {
             plan_restore(&survey.reports, &selection, &topics.collect::<Vec<_>>(), &options)?;
         let topic = topic_name(&plan.topic).context("choose another name with --as")?;
         let describe = |it: &Source| {
-            let offsets = offsets(it.start_offset, it.end_offset);
+            let offsets = format_offset_range(it.start_offset, it.end_offset);
             format!("{topic}-{} with offsets {offsets} from broker {}", it.partition, it.broker)
         };
         // With `--yes`, replace a live log with a stray (a log that is kept but not served) only if
@@ -388,7 +388,7 @@ impl Restore {
             "topic_id": format_uuid(&plan.topic_id),
             "restored": Vec::from_iter(partitions),
         });
-        output.say(&document, || {
+        output.show_message(&document, || {
             Vec::from_iter(restored().map(|it| format!("restored {}", describe(it)))).join("\n")
         })?;
         if plan.is_new_topic {
@@ -399,7 +399,7 @@ impl Restore {
 }
 
 async fn wait_for_leaders(client: &mut Client, plan: &Plan) -> Result<()> {
-    let mut wait = client.wait_policy.wait();
+    let mut wait = client.wait_policy.start();
     loop {
         let metadata = client.metadata(Some(std::slice::from_ref(&plan.topic))).await?;
         let partitions = metadata.topics.iter().flat_map(|it| &it.partitions);
@@ -408,14 +408,14 @@ async fn wait_for_leaders(client: &mut Client, plan: &Plan) -> Result<()> {
         if plan.created.iter().all(|it| leaders.get(&it.partition).is_some_and(|id| *id >= 0)) {
             return Ok(());
         }
-        wait.still_waiting("the restored partitions have no leader yet")?;
+        wait.record_stall("the restored partitions have no leader yet")?;
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 impl Resume {
-    async fn run(self, common: &Common) -> Result<()> {
-        let survey = self.target.survey(common, "halted replica", |it| &it.halted).await?;
+    async fn run(self, common: &GlobalOptions) -> Result<()> {
+        let survey = self.target.fetch_reports(common, "halted replica", |it| &it.halted).await?;
         let halted = survey.all(|it| &it.halted);
         let what = format!("{} replica{}", halted.len(), if halted.len() == 1 { "" } else { "s" });
         if !self.target.yes {
@@ -429,15 +429,15 @@ impl Resume {
                 )
                 .await?;
         }
-        let document = json!({ "resumed": documents(&halted) });
-        common.output().say(&document, || format!("resumed {what}"))?;
+        let document = json!({ "resumed": to_json(&halted) });
+        common.output().show_message(&document, || format!("resumed {what}"))?;
         survey.check_complete()
     }
 }
 
 impl Delete {
-    async fn run(self, common: &Common) -> Result<()> {
-        let survey = self.target.survey(common, "stray", |it| &it.strays).await?;
+    async fn run(self, common: &GlobalOptions) -> Result<()> {
+        let survey = self.target.fetch_reports(common, "stray", |it| &it.strays).await?;
         let strays = survey.all(|it| &it.strays);
         let size =
             HumanBytes(strays.iter().map(|(_, it)| it.size_bytes).fold(0, u64::saturating_add));
@@ -449,8 +449,8 @@ impl Delete {
         for (broker, stray) in &strays {
             survey.send(*broker, &StraysRequest::Delete(stray.id())).await?;
         }
-        let document = json!({ "deleted": documents(&strays) });
-        common.output().say(&document, || format!("deleted {what}"))?;
+        let document = json!({ "deleted": to_json(&strays) });
+        common.output().show_message(&document, || format!("deleted {what}"))?;
         survey.check_complete()
     }
 }

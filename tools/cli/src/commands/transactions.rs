@@ -10,7 +10,7 @@ use client::transactions::Transaction;
 use client::words::duration;
 use serde_json::json;
 
-use crate::arguments::Common;
+use crate::arguments::GlobalOptions;
 use crate::output::{Table, confirm};
 
 const STATES: [&str; 7] = [
@@ -75,7 +75,7 @@ pub(crate) struct Abort {
 }
 
 impl Transactions {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         match self {
             Self::List(List { hanging: true, .. }) => list_hanging(common).await,
             Self::List(it) => it.run(common).await,
@@ -86,7 +86,7 @@ impl Transactions {
 }
 
 impl List {
-    async fn run(self, common: &Common) -> Result<()> {
+    async fn run(self, common: &GlobalOptions) -> Result<()> {
         let states = STATES
             .into_iter()
             .filter(|state| self.state.iter().any(|it| it.eq_ignore_ascii_case(state)));
@@ -96,7 +96,7 @@ impl List {
     }
 }
 
-async fn list_hanging(common: &Common) -> Result<()> {
+async fn list_hanging(common: &GlobalOptions) -> Result<()> {
     let hanging = common.client().await?.hanging_transactions(None).await?;
     Ok(common.output().show(&hanging, || {
         let mut table =
@@ -108,7 +108,7 @@ async fn list_hanging(common: &Common) -> Result<()> {
                 it.start_offset.to_string(),
                 it.producer_id.to_string(),
                 it.producer_epoch.to_string(),
-                since(it.last_timestamp_ms),
+                format_elapsed(it.last_timestamp_ms),
             ]);
         }
         table
@@ -116,7 +116,7 @@ async fn list_hanging(common: &Common) -> Result<()> {
 }
 
 impl Describe {
-    async fn run(self, common: &Common) -> Result<()> {
+    async fn run(self, common: &GlobalOptions) -> Result<()> {
         let found = common.client().await?.describe_transaction(&self.id).await?;
         let names = |all: &[String]| {
             if all.is_empty() { "-".into() } else { all.join(",").escape_debug().to_string() }
@@ -126,7 +126,7 @@ impl Describe {
 }
 
 impl Abort {
-    async fn run(self, common: &Common) -> Result<()> {
+    async fn run(self, common: &GlobalOptions) -> Result<()> {
         match (self.topic.clone().zip(self.partition), self.start_offset) {
             (Some(name), Some(start_offset)) => {
                 self.abort_hanging(common, &name, start_offset).await
@@ -135,7 +135,7 @@ impl Abort {
         }
     }
 
-    async fn fence(&self, common: &Common, id: &str) -> Result<()> {
+    async fn fence(&self, common: &GlobalOptions, id: &str) -> Result<()> {
         let mut client = common.client().await?;
         let found = client.describe_transaction(id).await?;
         let name = id.escape_debug();
@@ -146,14 +146,14 @@ impl Abort {
             confirm(&format!("Abort the transaction of '{name}' and fence its producer?"))?;
         }
         client.fence_producer(&found).await?;
-        Ok(common.output().say(&json!({ "fenced": id }), || {
+        Ok(common.output().show_message(&json!({ "fenced": id }), || {
             format!("fenced the producer of '{name}' and aborted what it had not committed")
         })?)
     }
 
     async fn abort_hanging(
         &self,
-        common: &Common,
+        common: &GlobalOptions,
         name: &PartitionName,
         start_offset: i64,
     ) -> Result<()> {
@@ -178,9 +178,9 @@ impl Abort {
             );
         };
         client.abort_hanging(found).await?;
-        Ok(common
-            .output()
-            .say(&json!({ "aborted": found }), || format!("aborted the transaction at {place}"))?)
+        Ok(common.output().show_message(&json!({ "aborted": found }), || {
+            format!("aborted the transaction at {place}")
+        })?)
     }
 }
 
@@ -199,7 +199,7 @@ fn table(transactions: &[Transaction], partitions: fn(&[String]) -> String) -> T
         table.row([
             it.transactional_id.escape_debug().to_string(),
             it.state.escape_debug().to_string(),
-            it.start_time_ms.map_or_else(|| "-".into(), since),
+            it.start_time_ms.map_or_else(|| "-".into(), format_elapsed),
             duration(it.timeout_ms.max(0) as u64),
             it.producer_id.to_string(),
             it.producer_epoch.to_string(),
@@ -210,7 +210,7 @@ fn table(transactions: &[Transaction], partitions: fn(&[String]) -> String) -> T
     table
 }
 
-fn since(timestamp_ms: i64) -> String {
+fn format_elapsed(timestamp_ms: i64) -> String {
     let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
     duration(now_ms.saturating_sub(timestamp_ms.max(0) as u64))
 }

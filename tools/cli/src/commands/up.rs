@@ -12,12 +12,12 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::Usage;
-use crate::arguments::{Common, key_value};
+use crate::arguments::{GlobalOptions, parse_key_value};
 use crate::commands::console::serve_local;
 use crate::commands::features::PinnedFeatures;
 use crate::output::{Output, confirm};
 use cluster::secure::{LIBRDKAFKA_PROPERTIES, SecurityFiles};
-use cluster::{BASE_MAX, LocalCluster, Mode, ServerId, Stopped, UpOptions};
+use cluster::{BASE_MAX, LocalCluster, Mode, ServerId, StopResult, UpOptions};
 use metadata::features::{JANUS_VERSION, SECURITY};
 
 /// Create a local cluster, or start an existing one
@@ -44,7 +44,7 @@ pub(crate) struct Up {
     #[arg(long, value_parser = parse_port)]
     port: Option<u16>,
     /// Set a property on every server to which it applies; may be repeated
-    #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_key_value)]
     set: Vec<(String, String)>,
     #[command(flatten)]
     features: PinnedFeatures,
@@ -72,7 +72,7 @@ pub(crate) struct Down {
 }
 
 impl Up {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let output = common.output();
         for (key, value) in &self.set {
             check_setting(key, value)?;
@@ -93,7 +93,7 @@ impl Up {
             port: self.port,
             set: self.set,
             features,
-            security: security(self.secure, &mut cluster, common)?,
+            security: set_up_security(self.secure, &mut cluster, common)?,
         };
         let running = cluster.running_servers()?;
         // Handle Ctrl-C from here on, so that this process stops its servers before exiting.
@@ -129,16 +129,16 @@ impl Up {
 
 /// Creates and returns the TLS and SASL files of a new `--secure` cluster. For any other cluster,
 /// loads the existing credentials into `cluster`.
-fn security(
+fn set_up_security(
     secure: bool,
     cluster: &mut LocalCluster,
-    common: &Common,
+    common: &GlobalOptions,
 ) -> Result<Option<SecurityFiles>> {
     match cluster.state_if_any()? {
         None if secure => cluster.create_security_files().map(Some),
         Some(state) if secure && state.security.is_none() => Err(Usage::new(format!(
             "the cluster in {} was created without --secure; choose another --data",
-            cluster.data().display()
+            cluster.data_directory().display()
         ))
         .into()),
         _ => {
@@ -174,13 +174,13 @@ async fn start(cluster: &LocalCluster, options: &UpOptions, output: &Output) -> 
         "cluster_id": state.cluster_id,
         "mode": state.mode,
         "bootstrap": state.bootstrap(),
-        "data": cluster.data(),
+        "data": cluster.data_directory(),
         "created": started.made,
         "started": started.servers.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "ready_ms": ready_ms,
         "client_properties": cluster.client_properties(),
     });
-    Ok(output.say(&document, || match started.servers.len() {
+    Ok(output.show_message(&document, || match started.servers.len() {
         0 => format!("the cluster is already running: {}", state.bootstrap()),
         _ => format!("ready in {ready_ms} ms ({} mode): {}", state.mode, state.bootstrap()),
     })?)
@@ -190,28 +190,28 @@ async fn stop(cluster: &LocalCluster, keep: &[ServerId], output: &Output) -> Res
     let progress = output.progress("stopping the servers");
     let stopped = cluster.down_except(keep).await?;
     progress.finish_and_clear();
-    tell_killed(&stopped, output);
+    report_killed(&stopped, output);
     Ok(())
 }
 
-fn tell_killed(stopped: &Stopped, output: &Output) {
+fn report_killed(stopped: &StopResult, output: &Output) {
     for id in &stopped.killed {
         output.note(format!("{id} did not stop in time and was killed"));
     }
 }
 
 impl Down {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let output = common.output();
         let cluster = common.cluster_to_change()?;
         let exists = cluster.state_if_any()?.is_some();
         if self.wipe && exists && !self.yes {
-            confirm(&format!("Remove all data in {}?", cluster.data().display()))?;
+            confirm(&format!("Remove all data in {}?", cluster.data_directory().display()))?;
         }
         let progress = output.progress("stopping the servers");
         let stopped = cluster.down().await?;
         progress.finish_and_clear();
-        tell_killed(&stopped, &output);
+        report_killed(&stopped, &output);
         if self.wipe {
             cluster.wipe().await?;
         }
@@ -221,8 +221,8 @@ impl Down {
             "killed": names(&stopped.killed),
             "wiped": self.wipe && exists,
         });
-        Ok(output.say(&document, || {
-            let data = cluster.data().display();
+        Ok(output.show_message(&document, || {
+            let data = cluster.data_directory().display();
             let servers = plural(stopped.servers.len(), "server");
             match (exists, self.wipe) {
                 (false, _) => format!("there is no cluster in {data}"),
@@ -237,11 +237,11 @@ impl Down {
 
 /// Validates the key and value of a `--set` flag.
 pub(crate) fn check_setting(key: &str, value: &str) -> Result<()> {
-    explain_setting(key, value).map_err(|why| Usage::new(format!("--set: {why}")).into())
+    validate_setting(key, value).map_err(|why| Usage::new(format!("--set: {why}")).into())
 }
 
 /// Validates a server setting. The error includes a suggestion.
-pub(crate) fn explain_setting(key: &str, value: &str) -> Result<(), String> {
+pub(crate) fn validate_setting(key: &str, value: &str) -> Result<(), String> {
     if config::providers::is_provider_key(key) {
         return Ok(());
     }
@@ -324,7 +324,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_are_checked_before_anything_is_made() {
+    fn unknown_keys_and_invalid_values_are_rejected() {
         assert!(check_setting("log.segment.bytes", "1048576").is_ok());
         let error = check_setting("log.segment.byte", "1").unwrap_err().to_string();
         assert!(error.contains("log.segment.bytes"), "{error}");

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail, ensure};
 use authentication::scram::{random_salt, salted_password};
 use clap::{Args, Subcommand};
-use client::{Client, Destination, Routed, check};
+use client::{Client, Destination, RoutedResponse, check};
 use kafka::ErrorCode;
 use kafka::messages::alter_user_scram_credentials::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
@@ -18,7 +18,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::Usage;
-use crate::arguments::Common;
+use crate::arguments::GlobalOptions;
 use crate::output::Table;
 
 const PASSWORD_BYTES_MAX: u64 = 4096;
@@ -58,7 +58,7 @@ pub(crate) struct User {
     name: String,
     /// SCRAM-SHA-256 or SCRAM-SHA-512 [default: the user's existing mechanisms; both for a new
     /// user]
-    #[arg(long, value_parser = mechanism)]
+    #[arg(long, value_parser = parse_mechanism)]
     mechanism: Option<ScramMechanism>,
 }
 
@@ -82,7 +82,7 @@ struct Credential {
 }
 
 impl Users {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let mut client = common.client().await?;
         let existing = list(&mut client).await?;
         let exists = |user: &User| existing.iter().any(|it| it.user == user.name);
@@ -92,7 +92,7 @@ impl Users {
                 reject_principal(&password.user.name)?;
                 let mechanisms =
                     password.user.mechanism.map_or(ScramMechanism::ALL.to_vec(), |it| vec![it]);
-                password.store(&mut client, &mechanisms).await?;
+                password.set_password(&mut client, &mechanisms).await?;
                 (password.user, mechanisms, "created")
             }
             Self::Create(Password { user, .. }) => {
@@ -100,15 +100,15 @@ impl Users {
             }
             Self::Set(password) | Self::SetPassword(password) => {
                 let mechanisms = password.user.mechanisms(&existing)?;
-                password.store(&mut client, &mechanisms).await?;
-                if password.user.is_current(common, &mechanisms) {
+                password.set_password(&mut client, &mechanisms).await?;
+                if password.user.is_logged_in(common, &mechanisms) {
                     common.output().note("this command logs in as that user; put the new password into its client properties");
                 }
                 (password.user, mechanisms, "changed the password of")
             }
             Self::Delete { user, yes } => {
                 let mechanisms = user.mechanisms(&existing)?;
-                if !yes && user.is_current(common, &mechanisms) {
+                if !yes && user.is_logged_in(common, &mechanisms) {
                     return Err(Usage::new(format!(
                         "this command logs in as {:?}, so deleting that user locks you out; pass \
                          --yes if another administrator exists",
@@ -116,7 +116,7 @@ impl Users {
                     ))
                     .into());
                 }
-                common.agree_to_delete(&format!("user {:?}", user.name), yes)?;
+                common.confirm_deletion(&format!("user {:?}", user.name), yes)?;
                 for mechanism in &mechanisms {
                     let deletions = vec![ScramCredentialDeletion {
                         name: user.name.as_str().into(),
@@ -135,9 +135,9 @@ impl Users {
         };
         let names: Vec<&str> = mechanisms.iter().map(|it| it.name()).collect();
         let document = json!({ "user": user.name, "mechanisms": names });
-        Ok(common
-            .output()
-            .say(&document, || format!("{done} user {:?} ({})", user.name, names.join(", ")))?)
+        Ok(common.output().show_message(&document, || {
+            format!("{done} user {:?} ({})", user.name, names.join(", "))
+        })?)
     }
 }
 
@@ -151,7 +151,7 @@ pub(super) fn reject_principal(name: &str) -> Result<(), Usage> {
 
 impl User {
     /// Whether the CLI itself is logged in as this user with one of `mechanisms`.
-    fn is_current(&self, common: &Common, mechanisms: &[ScramMechanism]) -> bool {
+    fn is_logged_in(&self, common: &GlobalOptions, mechanisms: &[ScramMechanism]) -> bool {
         mechanisms.iter().any(|it| common.credentials().logs_in_as(&self.name, it.name()))
     }
 
@@ -171,7 +171,7 @@ impl User {
 impl Password {
     /// Sets the user's password with one request per SCRAM mechanism, because a request may change
     /// only one credential of a user.
-    async fn store(&self, client: &mut Client, mechanisms: &[ScramMechanism]) -> Result<()> {
+    async fn set_password(&self, client: &mut Client, mechanisms: &[ScramMechanism]) -> Result<()> {
         let password = read_password(self.password_file.as_deref())?;
         for &mechanism in mechanisms {
             let salt = random_salt();
@@ -206,7 +206,7 @@ async fn alter(
     request: AlterUserScramCredentialsRequest,
     before: &[Credential],
 ) -> Result<()> {
-    let Routed { response, is_repeated, .. } = client
+    let RoutedResponse { response, is_repeated, .. } = client
         .route(Destination::Controller, &request, |it| {
             it.results.first().map_or(0, |it| it.error_code)
         })
@@ -248,7 +248,7 @@ fn table(credentials: &[Credential]) -> Table {
     table
 }
 
-pub(super) fn mechanism(text: &str) -> Result<ScramMechanism, Usage> {
+pub(super) fn parse_mechanism(text: &str) -> Result<ScramMechanism, Usage> {
     ScramMechanism::from_name(&text.to_uppercase())
         .ok_or_else(|| Usage::new("the mechanism must be SCRAM-SHA-256 or SCRAM-SHA-512"))
 }

@@ -13,10 +13,10 @@ use metadata::{Command, Record, codec};
 use tokio::time::timeout;
 use tonic::Code;
 
-use crate::arguments::Common;
+use crate::arguments::GlobalOptions;
 use client::Client;
 use cluster::{
-    LocalCluster, Quorum, QuorumView, RejectedStore, Role, Status, describe_quorum,
+    LocalCluster, QuorumResponses, QuorumView, RejectedStore, Role, Status, describe_quorum,
     tool_credentials,
 };
 
@@ -65,23 +65,23 @@ pub(crate) struct QuorumReplaceCommand {
 }
 
 impl QuorumAddCommand {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let (id, endpoint) = self.controller;
         let controllers = Controllers::with_active(common).await?;
         controllers.check_reachable(id, &endpoint).await?;
-        controllers.change(common, id, Change::AddAt(endpoint)).await
+        controllers.change_voters(common, id, Change::AddAt(endpoint)).await
     }
 }
 
 impl QuorumRemoveCommand {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let controllers = Controllers::with_active(common).await?;
         let members = &controllers.view()?.members;
         // Skip the voter change in ZooKeeper mode, where controllers have no directory IDs.
         let member = members.iter().find(|it| it.id == self.id && !it.directory_id.is_empty());
         if let Some(member) = member {
             let disk = member.directory_id.clone();
-            controllers.change(common, self.id, Change::RemoveDirectoryId(disk)).await?;
+            controllers.change_voters(common, self.id, Change::RemoveDirectoryId(disk)).await?;
         } else if let Ok(candidate) = controllers.member(self.id)
             && controllers.check_reachable(self.id, &candidate.endpoint).await.is_ok()
         {
@@ -91,7 +91,7 @@ impl QuorumRemoveCommand {
         let removed = loop {
             // Unregister the controller. Retry on errors, because removing the active controller
             // from the voters triggers an election.
-            match self.forget(common).await {
+            match self.unregister(common).await {
                 Err(_) if Instant::now() < deadline => tokio::time::sleep(POLL_INTERVAL).await,
                 removed => break removed,
             }
@@ -109,7 +109,7 @@ impl QuorumRemoveCommand {
         Ok(())
     }
 
-    async fn forget(&self, common: &Common) -> Result<Vec<Record>> {
+    async fn unregister(&self, common: &GlobalOptions) -> Result<Vec<Record>> {
         let controllers = Controllers::with_active(common).await?;
         let mut client = controllers.connect_to_active().await?;
         let command = Command::RemoveController { id: self.id };
@@ -118,13 +118,16 @@ impl QuorumRemoveCommand {
 }
 
 impl QuorumReplaceCommand {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let controllers = Controllers::with_active(common).await?;
         let lost = controllers.member(self.id)?.clone();
         let endpoint = self.at.unwrap_or(lost.endpoint);
         controllers.check_reachable(self.id, &endpoint).await?;
-        controllers.change(common, self.id, Change::RemoveDirectoryId(lost.directory_id)).await?;
-        let added = controllers.change(common, self.id, Change::AddAt(endpoint.clone())).await;
+        controllers
+            .change_voters(common, self.id, Change::RemoveDirectoryId(lost.directory_id))
+            .await?;
+        let added =
+            controllers.change_voters(common, self.id, Change::AddAt(endpoint.clone())).await;
         added.with_context(|| {
             format!(
                 "controller {} is no longer a voter; start it, then run `janus quorum add {0}@{endpoint}`",
@@ -138,14 +141,14 @@ impl QuorumReplaceCommand {
 pub(super) struct Controllers {
     pub(super) cluster_id: String,
     credentials: Credentials,
-    quorum: Quorum,
+    quorum: QuorumResponses,
     /// The `HOST:PORT` of each controller by node ID, as reported by the brokers or the local
     /// cluster's configuration.
     known: BTreeMap<i32, String>,
 }
 
 impl Controllers {
-    pub(super) async fn find(common: &Common) -> Result<Self> {
+    pub(super) async fn find(common: &GlobalOptions) -> Result<Self> {
         if let Some(cluster) = common.local()? {
             return Self::of(&cluster).await;
         }
@@ -191,7 +194,7 @@ impl Controllers {
 
     /// Like [`Self::find`], but if no controller is active, waits up to `ELECTED_WITHIN` for one to
     /// be elected.
-    pub(super) async fn with_active(common: &Common) -> Result<Self> {
+    pub(super) async fn with_active(common: &GlobalOptions) -> Result<Self> {
         let deadline = Instant::now() + ELECTED_WITHIN;
         loop {
             let found = Self::find(common).await?;
@@ -219,7 +222,7 @@ impl Controllers {
                 .await
             };
             if let Ok(Ok(Some(view))) = timeout(CONNECT_TIMEOUT, told).await {
-                quorum = view.ask(&state.cluster_id, &credentials).await;
+                quorum = view.query_controllers(&state.cluster_id, &credentials).await;
             }
         }
         quorum.check_secret()?;
@@ -239,7 +242,7 @@ impl Controllers {
     }
 
     /// Converts these connection details to the type that the `recovery` crate uses.
-    pub(super) fn cluster(&self) -> recovery::Cluster {
+    pub(super) fn to_recovery_cluster(&self) -> recovery::Cluster {
         let (cluster_id, credentials) = (self.cluster_id.clone(), self.credentials.clone());
         recovery::Cluster { cluster_id, credentials, controllers: self.endpoints() }
     }
@@ -291,8 +294,9 @@ impl Controllers {
 
     /// Changes the quorum's voters. If a controller election interrupts the change, asks the next
     /// active controller to complete it, whether or not it was committed.
-    async fn change(&self, common: &Common, id: i32, change: Change) -> Result<()> {
-        let (mut result, mut epoch) = (self.request(id, change.clone()).await, self.view()?.epoch);
+    async fn change_voters(&self, common: &GlobalOptions, id: i32, change: Change) -> Result<()> {
+        let (mut result, mut epoch) =
+            (self.request_voter_change(id, change.clone()).await, self.view()?.epoch);
         for _ in 0..ELECTIONS_MAX {
             if result.is_ok() {
                 break;
@@ -305,12 +309,13 @@ impl Controllers {
                 Change::RemoveDirectoryId(disk) => members.all(|it| it.directory_id != *disk),
             };
             epoch = view.epoch;
-            result = if is_done { Ok(()) } else { now.request(id, change.clone()).await };
+            result =
+                if is_done { Ok(()) } else { now.request_voter_change(id, change.clone()).await };
         }
         result
     }
 
-    async fn request(&self, id: i32, change: Change) -> Result<()> {
+    async fn request_voter_change(&self, id: i32, change: Change) -> Result<()> {
         let mut client = self.connect_to_active().await?;
         let cluster_id = self.cluster_id.clone();
         let mut request =

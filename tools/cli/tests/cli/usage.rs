@@ -4,14 +4,14 @@ use std::process::Stdio;
 
 use crate::support::{describe, janus};
 
-fn fails(line: &str, status: i32) -> String {
+fn run_expecting_failure(line: &str, status: i32) -> String {
     let output = janus(line).output().unwrap();
     assert_eq!(output.status.code(), Some(status), "janus {line}: {}", describe(&output));
     assert!(output.stdout.is_empty(), "janus {line} prints errors on stdout");
     String::from_utf8(output.stderr).unwrap()
 }
 
-fn prints(line: &str) -> String {
+fn run_expecting_success(line: &str) -> String {
     let output = janus(line).output().unwrap();
     assert!(output.status.success(), "janus {line}: {}", describe(&output));
     String::from_utf8(output.stdout).unwrap()
@@ -19,25 +19,28 @@ fn prints(line: &str) -> String {
 
 #[test]
 fn a_mistyped_word_exits_with_2_and_a_suggestion() {
-    assert!(fails("toppics list", 2).contains("topics"));
-    assert!(fails("config explain min.insync.replica", 2).contains("min.insync.replicas"));
-    assert!(fails("up --set log.segment.byte=1", 2).contains("log.segment.bytes"));
-    let error = fails("up --set log.segment.bytes=1GB", 2);
+    assert!(run_expecting_failure("toppics list", 2).contains("topics"));
+    assert!(
+        run_expecting_failure("config explain min.insync.replica", 2)
+            .contains("min.insync.replicas")
+    );
+    assert!(run_expecting_failure("up --set log.segment.byte=1", 2).contains("log.segment.bytes"));
+    let error = run_expecting_failure("up --set log.segment.bytes=1GB", 2);
     assert!(error.contains("; use log.segment.bytes=1073741824"), "{error}");
-    assert!(fails("kill brokr 1", 2).contains("broker"));
-    assert!(fails("consume orders --format %x", 2).contains("%x"));
+    assert!(run_expecting_failure("kill brokr 1", 2).contains("broker"));
+    assert!(run_expecting_failure("consume orders --format %x", 2).contains("%x"));
 }
 
 #[test]
-fn nobody_there_exits_with_1_and_says_what_to_do() {
-    let error = fails("topics list --bootstrap 127.0.0.1:1", 1);
+fn an_unreachable_cluster_exits_with_1_and_a_hint() {
+    let error = run_expecting_failure("topics list --bootstrap 127.0.0.1:1", 1);
     assert!(error.contains("127.0.0.1:1") && error.contains("janus up"), "{error}");
-    let error = fails("kill broker 1 --data /nonexistent", 1);
+    let error = run_expecting_failure("kill broker 1 --data /nonexistent", 1);
     assert!(error.contains("/nonexistent") && error.contains("--data"), "{error}");
 }
 
 #[test]
-fn a_cluster_that_nobody_named_is_named_before_it_is_talked_to() {
+fn the_default_address_is_printed_if_no_cluster_is_specified() {
     let folder = tempfile::tempdir().unwrap();
     let mut command = janus("topics list");
     let command = command.current_dir(folder.path()).env("XDG_CONFIG_HOME", folder.path());
@@ -46,7 +49,7 @@ fn a_cluster_that_nobody_named_is_named_before_it_is_talked_to() {
 }
 
 #[test]
-fn saved_clusters_have_names_and_ask_before_they_lose_anything() {
+fn contexts_are_saved_by_name_and_can_require_confirmation_of_deletions() {
     let folder = tempfile::tempdir().unwrap();
     let run = |line: &str, status: i32| {
         let mut command = janus(line);
@@ -72,15 +75,20 @@ fn saved_clusters_have_names_and_ask_before_they_lose_anything() {
 }
 
 #[test]
-fn down_without_a_cluster_is_done_at_once() {
+fn down_without_a_cluster_succeeds() {
     let folder = tempfile::tempdir().unwrap();
-    assert!(prints(&format!("down --data {}", folder.path().display())).contains("no cluster"));
+    assert!(
+        run_expecting_success(&format!("down --data {}", folder.path().display()))
+            .contains("no cluster")
+    );
 }
 
 #[test]
 fn an_ensemble_is_for_zookeeper_mode_only() {
     let data = tempfile::tempdir().unwrap();
-    let fail = |words, status| fails(&format!("{words} --data {}", data.path().display()), status);
+    let fail = |words, status| {
+        run_expecting_failure(&format!("{words} --data {}", data.path().display()), status)
+    };
     for words in ["up --zookeeper localhost:2181", "up --mode raft --zookeepers 3"] {
         assert!(fail(words, 2).contains("need --mode zookeeper"));
     }
@@ -89,16 +97,16 @@ fn an_ensemble_is_for_zookeeper_mode_only() {
 }
 
 #[test]
-fn completions_know_the_commands_of_every_shell() {
+fn completions_list_the_commands_for_every_shell() {
     for shell in ["bash", "zsh", "fish"] {
-        assert!(prints(&format!("completions {shell}")).contains("reset-offsets"));
+        assert!(run_expecting_success(&format!("completions {shell}")).contains("reset-offsets"));
     }
 }
 
 #[test]
 fn every_command_has_a_manual_page() {
     let folder = tempfile::tempdir().unwrap();
-    prints(&format!("man {}", folder.path().display()));
+    run_expecting_success(&format!("man {}", folder.path().display()));
     let page = std::fs::read_to_string(folder.path().join("janus-topics-create.1")).unwrap();
     assert!(page.contains("janus topics create orders"), "{page}");
 }
@@ -109,17 +117,17 @@ fn a_directory_is_formatted_once() {
     let config = folder.path().join("server.properties");
     let data = folder.path().join("data");
     std::fs::write(&config, format!("node.id=7\nlog.dirs={}\n", data.display())).unwrap();
-    let id = prints("format --random-cluster-id");
+    let id = run_expecting_success("format --random-cluster-id");
     let line = format!("format --config {} --cluster-id {}", config.display(), id.trim());
     let formatted: serde_json::Value =
-        serde_json::from_str(&prints(&format!("{line} -o json"))).unwrap();
+        serde_json::from_str(&run_expecting_success(&format!("{line} -o json"))).unwrap();
     assert_eq!(formatted[0]["cluster_id"], id.trim());
     assert_eq!(formatted[0]["node_id"], 7);
     assert!(data.join("meta.properties").exists());
-    assert!(fails(&line, 1).contains("already formatted"));
-    assert_eq!(prints(&format!("{line} --ignore-formatted -o json")).trim(), "[]");
+    assert!(run_expecting_failure(&line, 1).contains("already formatted"));
+    assert_eq!(run_expecting_success(&format!("{line} --ignore-formatted -o json")).trim(), "[]");
     let wrong = format!("format --config {} --cluster-id short", config.display());
-    assert!(fails(&wrong, 2).contains("22"));
+    assert!(run_expecting_failure(&wrong, 2).contains("22"));
 }
 
 #[test]
@@ -144,12 +152,12 @@ fn quotes_in_a_command_config_are_named_when_it_is_rejected() {
         "topics list --bootstrap localhost:9092 --command-config {}",
         file.path().display()
     );
-    assert!(fails(&line, 2).contains(":1: the value includes its quotes"));
+    assert!(run_expecting_failure(&line, 2).contains(":1: the value includes its quotes"));
 }
 
 #[test]
 fn an_error_cannot_send_commands_to_the_terminal() {
-    let error = fails("config explain \x1b]0;title\x07", 2);
+    let error = run_expecting_failure("config explain \x1b]0;title\x07", 2);
     assert!(error.contains(r"\u{1b}]0;title\u{7}"), "{error:?}");
 }
 
@@ -169,25 +177,28 @@ fn initial_controllers_are_written_where_the_controller_reads_them() {
         )
     };
     write("");
-    assert!(fails(&format("101@h"), 2).contains("ID@HOST:PORT"));
-    prints(&format("101@a:9093,102@b:9093"));
+    assert!(run_expecting_failure(&format("101@h"), 2).contains("ID@HOST:PORT"));
+    run_expecting_success(&format("101@a:9093,102@b:9093"));
     let text = std::fs::read_to_string(&config).unwrap();
     assert!(text.ends_with("\ncontroller.quorum.voters=101@a:9093,102@b:9093\n"), "{text}");
     write("controller.quorum.voters=101@a:9093\n");
-    assert!(fails(&format("101@other:9093"), 2).contains("101@a:9093"));
+    assert!(run_expecting_failure(&format("101@other:9093"), 2).contains("101@a:9093"));
 }
 
 #[test]
-fn a_typo_in_an_experiment_is_refused_with_its_line_and_what_was_meant() {
+fn a_typo_in_an_experiment_is_rejected_with_its_line_and_a_suggestion() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("mine.toml");
     let shown = file.display();
-    prints(&format!("lab new {shown}"));
-    assert!(fails(&format!("lab new {shown}"), 1).contains("mine.toml"), "it is not overwritten");
+    run_expecting_success(&format!("lab new {shown}"));
+    assert!(
+        run_expecting_failure(&format!("lab new {shown}"), 1).contains("mine.toml"),
+        "it is not overwritten"
+    );
     let text = std::fs::read_to_string(&file).unwrap();
     let line = text.lines().position(|line| line.starts_with("kill = ")).unwrap() + 1;
     std::fs::write(&file, text.replace("\nkill = \"leader 0\"", "\nkil = \"leader 0\"")).unwrap();
-    let error = fails(&format!("lab run {shown}"), 2);
+    let error = run_expecting_failure(&format!("lab run {shown}"), 2);
     let words = [format!("mine.toml, line {line}: "), "did you mean `kill`?".into()];
     assert!(words.iter().all(|word| error.contains(word)), "{error}");
     let set = "set = { \"log.segment.byte\" = \"1\" }";
@@ -195,9 +206,9 @@ fn a_typo_in_an_experiment_is_refused_with_its_line_and_what_was_meant() {
     assert!(text.contains(unset), "{text}");
     std::fs::write(&file, text.replace(unset, set)).unwrap();
     let line = text.lines().position(|line| line == unset).unwrap() + 1;
-    let error = fails(&format!("lab run {shown}"), 2);
+    let error = run_expecting_failure(&format!("lab run {shown}"), 2);
     assert!(error.contains(&format!("line {line}: unknown key 'log.segment.byte'")), "{error}");
     std::fs::write(&file, text.replace("at_s = 1\n", "at_s = 6000\n")).unwrap();
-    assert!(fails(&format!("lab run {shown}"), 2).contains("reduce rate"));
-    assert!(fails("lab run leader-kil", 2).contains("did you mean 'leader-kill'?"));
+    assert!(run_expecting_failure(&format!("lab run {shown}"), 2).contains("reduce rate"));
+    assert!(run_expecting_failure("lab run leader-kil", 2).contains("did you mean 'leader-kill'?"));
 }

@@ -7,8 +7,8 @@ use kafka::messages::{
 use security::{AclFilter, Operation, PatternType, Permission, ResourceType, ScramMechanism};
 use serde::Serialize;
 
-use super::{Gap, Listing};
-use crate::observe::Observer;
+use super::{Listing, ListingWarning};
+use crate::observe::ClusterMonitor;
 
 /// The name displayed for a protocol enum value that this release does not know.
 const UNKNOWN: &str = "Unknown";
@@ -32,7 +32,7 @@ pub(crate) struct AclRow {
     host: String,
 }
 
-impl Observer {
+impl ClusterMonitor {
     pub(crate) async fn list_users(&self, find: &str) -> Listing<UserRow> {
         Listing::of(self.users().await, find, |it| it.name.clone())
     }
@@ -47,15 +47,15 @@ impl Observer {
         })
     }
 
-    async fn users(&self) -> Result<Vec<UserRow>, Gap> {
+    async fn users(&self) -> Result<Vec<UserRow>, ListingWarning> {
         let action = "list users";
         let request = DescribeUserScramCredentialsRequest { users: None };
         let response = self.any_broker().call(&request).await;
-        let response = response.map_err(|error| Gap::failed(action, error))?;
-        Gap::check(action, response.error_code, response.error_message.as_deref())?;
+        let response = response.map_err(|error| ListingWarning::failed(action, error))?;
+        ListingWarning::check(action, response.error_code, response.error_message.as_deref())?;
         let mut users = Vec::new();
         for user in response.results {
-            Gap::check(action, user.error_code, user.error_message.as_deref())?;
+            ListingWarning::check(action, user.error_code, user.error_message.as_deref())?;
             let name = |code| ScramMechanism::from_code(code).map_or(UNKNOWN, ScramMechanism::name);
             let credentials = user.credential_infos.iter();
             let credentials = credentials.map(|it| (name(it.mechanism), it.iterations)).collect();
@@ -65,11 +65,11 @@ impl Observer {
         Ok(users)
     }
 
-    async fn acls(&self) -> Result<Vec<AclRow>, Gap> {
+    async fn acls(&self) -> Result<Vec<AclRow>, ListingWarning> {
         let action = "list ACLs";
-        let response = self.any_broker().call(&acls_of(AclFilter::ANY)).await;
-        let response = response.map_err(|error| Gap::failed(action, error))?;
-        Gap::check(action, response.error_code, response.error_message.as_deref())?;
+        let response = self.any_broker().call(&describe_acls_request(AclFilter::ANY)).await;
+        let response = response.map_err(|error| ListingWarning::failed(action, error))?;
+        ListingWarning::check(action, response.error_code, response.error_message.as_deref())?;
         let mut acls = Vec::new();
         for resource in response.resources {
             acls.extend(resource.acls.iter().map(|acl| AclRow {
@@ -107,12 +107,13 @@ impl Observer {
         if self.may_describe_cluster().await != Some(true) {
             return false;
         }
-        let response = self.any_broker().call(&acls_of(ResourceType::Cluster.code())).await;
+        let response =
+            self.any_broker().call(&describe_acls_request(ResourceType::Cluster.code())).await;
         response.is_ok_and(|it| it.error_code == ErrorCode::SecurityDisabled.code())
     }
 }
 
-fn acls_of(resource_type_filter: i8) -> DescribeAclsRequest {
+fn describe_acls_request(resource_type_filter: i8) -> DescribeAclsRequest {
     DescribeAclsRequest {
         resource_type_filter,
         resource_name_filter: None,

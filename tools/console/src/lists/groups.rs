@@ -6,9 +6,9 @@ use kafka::messages::ListGroupsRequest;
 use kafka::messages::list_groups::ListedGroup;
 use serde::Serialize;
 
-use super::{Gap, GapKind, Listing, from_all_brokers};
-use crate::flow::Progress;
-use crate::observe::Observer;
+use super::{Listing, ListingWarning, ListingWarningKind, from_all_brokers};
+use crate::flow::GroupProgress;
+use crate::observe::ClusterMonitor;
 
 /// The maximum number of topics listed per group.
 const TOPICS_MAX: usize = 5;
@@ -43,16 +43,16 @@ impl GroupRow {
     }
 }
 
-impl Observer {
+impl ClusterMonitor {
     pub(crate) async fn list_groups(&self, find: &str) -> Listing<GroupRow> {
-        let layout = self.known().layout.clone();
-        let (mut links, request) = (self.links_to(&layout), ListGroupsRequest::default());
+        let layout = self.lock_model().layout.clone();
+        let (mut links, request) = (self.broker_connections(&layout), ListGroupsRequest::default());
         let listed = from_all_brokers(&mut links, "groups", &request, |broker, response| {
             let rows = response.groups.iter().map(|it| GroupRow::new(broker, it));
             (response.error_code, rows.collect())
         });
         let ((mut all, mut gaps), may_describe) = tokio::join!(listed, self.may_describe_cluster());
-        gaps.extend(Gap::without_coordinator(&layout, client::OFFSETS_TOPIC, "groups"));
+        gaps.extend(ListingWarning::without_coordinator(&layout, client::OFFSETS_TOPIC, "groups"));
         if let Some(all) = &mut all {
             all.sort_by(|a, b| a.name.cmp(&b.name));
             // Deduplicate, because two brokers may list a group while its coordinator moves.
@@ -60,17 +60,17 @@ impl Observer {
             if may_describe != Some(true) {
                 let message = "Only groups that the console's principal may describe are listed. \
                                Listing all groups requires Describe on the cluster.";
-                gaps.push(Gap::new(GapKind::Filtered, message));
+                gaps.push(ListingWarning::new(ListingWarningKind::Filtered, message));
             }
         }
         let text = |it: &GroupRow| format!("{} {} {}", it.name, it.state, it.group_type);
         let mut listing = Listing::new(all, gaps, find, text);
-        let known = self.known();
+        let known = self.lock_model();
         for row in &mut listing.rows {
             let group = known.groups.get(&row.name).filter(|it| !it.topics.is_empty());
             let Some(topics) = group.map(|it| &it.topics) else { continue };
-            row.lag = Some(topics.values().map(Progress::lag).sum());
-            row.rate = Some(topics.values().map(Progress::rate).sum::<f32>().round() as u32);
+            row.lag = Some(topics.values().map(GroupProgress::lag).sum());
+            row.rate = Some(topics.values().map(GroupProgress::rate).sum::<f32>().round() as u32);
             row.topics = topics.keys().take(TOPICS_MAX).cloned().collect();
             row.topics_all = topics.len();
         }

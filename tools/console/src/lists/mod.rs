@@ -15,8 +15,8 @@ use kafka::{ErrorCode, Request};
 use serde::Serialize;
 
 use crate::layout::Layout;
-use crate::links::{AnyLink, Links};
-use crate::observe::{Observer, now_ms};
+use crate::links::{AnyBrokerConnection, BrokerConnections};
+use crate::observe::{ClusterMonitor, now_ms};
 
 /// The maximum number of rows per response. To see further rows, users must narrow the search
 /// filter.
@@ -32,19 +32,19 @@ pub(crate) struct Listing<T> {
     matched: usize,
     /// The number of rows before filtering. `None` if the list could not be read.
     total: Option<usize>,
-    gaps: Vec<Gap>,
+    gaps: Vec<ListingWarning>,
 }
 
 /// A reason why a list is or may be incomplete.
 #[derive(Debug, PartialEq, Eq, Serialize)]
-struct Gap {
-    kind: GapKind,
+struct ListingWarning {
+    kind: ListingWarningKind,
     message: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-enum GapKind {
+enum ListingWarningKind {
     /// The console's principal lacks a permission.
     Denied,
     /// The list is unavailable because the cluster does not have the feature that provides it.
@@ -55,8 +55,8 @@ enum GapKind {
     Filtered,
 }
 
-impl Gap {
-    fn new(kind: GapKind, message: impl Into<String>) -> Self {
+impl ListingWarning {
+    fn new(kind: ListingWarningKind, message: impl Into<String>) -> Self {
         Self { kind, message: message.into() }
     }
 
@@ -66,21 +66,22 @@ impl Gap {
         let message = message.filter(|it| !it.is_empty()).unwrap_or(error.message());
         let (kind, reason) = match error {
             ErrorCode::None => return Ok(()),
-            ErrorCode::ClusterAuthorizationFailed => {
-                (GapKind::Denied, "the console's principal needs Describe on the cluster")
-            }
+            ErrorCode::ClusterAuthorizationFailed => (
+                ListingWarningKind::Denied,
+                "the console's principal needs Describe on the cluster",
+            ),
             ErrorCode::SecurityDisabled => (
-                GapKind::Disabled,
+                ListingWarningKind::Disabled,
                 "the cluster has no authorizer, so every client may do everything. To use ACLs, \
                  set authorizer.class.name on all servers",
             ),
-            _ => (GapKind::Failed, message.trim_end_matches('.')),
+            _ => (ListingWarningKind::Failed, message.trim_end_matches('.')),
         };
         Err(Self::new(kind, format!("Cannot {action}: {reason} ({error}).")))
     }
 
     fn failed(action: &str, error: impl std::fmt::Display) -> Self {
-        Self::new(GapKind::Failed, format!("Cannot {action}: {error}."))
+        Self::new(ListingWarningKind::Failed, format!("Cannot {action}: {error}."))
     }
 
     /// Returns a warning that the list may be incomplete if `topic`, a coordinator's internal
@@ -91,14 +92,19 @@ impl Gap {
         let offline = partitions.iter().filter(|it| it.leader.is_none()).count();
         let offline = (offline > 0).then(|| client::words::count(offline, "offline partition"))?;
         let message = format!("Some {things} may be missing: {topic} has {offline}.");
-        Some(Self::new(GapKind::Failed, message))
+        Some(Self::new(ListingWarningKind::Failed, message))
     }
 }
 
 impl<T> Listing<T> {
     /// Lists the rows whose `text` contains every word of `find`, ignoring case. `all` is in
     /// display order, or `None` if nothing could be read.
-    fn new(all: Option<Vec<T>>, gaps: Vec<Gap>, find: &str, text: impl Fn(&T) -> String) -> Self {
+    fn new(
+        all: Option<Vec<T>>,
+        gaps: Vec<ListingWarning>,
+        find: &str,
+        text: impl Fn(&T) -> String,
+    ) -> Self {
         let total = all.as_ref().map(Vec::len);
         let find = find.to_lowercase();
         let mut rows = all.unwrap_or_default();
@@ -114,7 +120,7 @@ impl<T> Listing<T> {
     }
 
     /// Builds a listing from one request's result. An error gives an empty listing with the reason.
-    fn of(all: Result<Vec<T>, Gap>, find: &str, text: impl Fn(&T) -> String) -> Self {
+    fn of(all: Result<Vec<T>, ListingWarning>, find: &str, text: impl Fn(&T) -> String) -> Self {
         match all {
             Ok(all) => Self::new(Some(all), Vec::new(), find, text),
             Err(gap) => Self::new(None, vec![gap], find, text),
@@ -122,18 +128,18 @@ impl<T> Listing<T> {
     }
 }
 
-impl Observer {
-    fn any_broker(&self) -> AnyLink {
-        let mut link = AnyLink::new(&self.bootstrap, REQUEST_TIMEOUT);
-        let layout = self.known().layout.clone();
-        link.follow(&layout);
+impl ClusterMonitor {
+    fn any_broker(&self) -> AnyBrokerConnection {
+        let mut link = AnyBrokerConnection::new(&self.bootstrap, REQUEST_TIMEOUT);
+        let layout = self.lock_model().layout.clone();
+        link.add_brokers(&layout);
         link.prefer_unfenced(&layout);
         link
     }
 
-    fn links_to(&self, layout: &Layout) -> Links {
-        let mut links = Links::new(&self.bootstrap.credentials, REQUEST_TIMEOUT);
-        links.follow(layout);
+    fn broker_connections(&self, layout: &Layout) -> BrokerConnections {
+        let mut links = BrokerConnections::new(&self.bootstrap.credentials, REQUEST_TIMEOUT);
+        links.update_brokers(layout);
         links
     }
 }
@@ -141,23 +147,24 @@ impl Observer {
 /// Lists groups or transactions from all brokers concurrently. `rows` extracts the error code and
 /// the rows from a response. The list is `None` if no broker returned one.
 async fn from_all_brokers<R: Request, T>(
-    links: &mut Links,
+    links: &mut BrokerConnections,
     things: &str,
     request: &R,
     rows: impl Fn(i32, R::Response) -> (i16, Vec<T>),
-) -> (Option<Vec<T>>, Vec<Gap>) {
+) -> (Option<Vec<T>>, Vec<ListingWarning>) {
     let (mut all, mut gaps) = (None::<Vec<T>>, Vec::new());
     if links.brokers.is_empty() {
-        gaps.push(Gap::failed(&format!("list {things}"), "no broker has responded yet"));
+        gaps.push(ListingWarning::failed(&format!("list {things}"), "no broker has responded yet"));
     }
     let calls =
         links.brokers.iter_mut().map(|(id, link)| async move { (*id, link.call(request).await) });
     for (id, response) in join_all(calls).await {
         let action = format!("list the {things} of broker {id}");
-        let listed = response.map_err(|error| Gap::failed(&action, error)).and_then(|response| {
-            let (code, rows) = rows(id, response);
-            Gap::check(&action, code, None).map(|()| rows)
-        });
+        let listed =
+            response.map_err(|error| ListingWarning::failed(&action, error)).and_then(|response| {
+                let (code, rows) = rows(id, response);
+                ListingWarning::check(&action, code, None).map(|()| rows)
+            });
         match listed {
             Ok(rows) => all.get_or_insert_default().extend(rows),
             Err(gap) => gaps.push(gap),
@@ -172,7 +179,7 @@ mod tests {
     use crate::layout::{Partition, Topic};
 
     #[test]
-    fn a_long_list_is_cut_after_filtering() {
+    fn a_long_list_is_truncated_after_filtering() {
         let all = || Ok((0..1000).map(|it| format!("Group-{it} stable")).collect());
         let listing = Listing::of(all(), "", String::clone);
         assert_eq!(
@@ -184,24 +191,28 @@ mod tests {
     }
 
     #[test]
-    fn a_list_that_was_not_read_is_not_empty() {
+    fn an_unreadable_list_is_not_reported_as_empty() {
         for (error, kind) in [
-            (ErrorCode::ClusterAuthorizationFailed, GapKind::Denied),
-            (ErrorCode::SecurityDisabled, GapKind::Disabled),
-            (ErrorCode::CoordinatorLoadInProgress, GapKind::Failed),
+            (ErrorCode::ClusterAuthorizationFailed, ListingWarningKind::Denied),
+            (ErrorCode::SecurityDisabled, ListingWarningKind::Disabled),
+            (ErrorCode::CoordinatorLoadInProgress, ListingWarningKind::Failed),
         ] {
-            let all = Gap::check("list ACLs", error.code(), None).map(|()| Vec::new());
+            let all = ListingWarning::check("list ACLs", error.code(), None).map(|()| Vec::new());
             let listing = Listing::of(all, "", String::clone);
             assert_eq!((listing.total, listing.gaps[0].kind), (None, kind));
         }
     }
 
     #[test]
-    fn an_offline_coordinator_partition_is_a_gap() {
+    fn an_offline_coordinator_partition_causes_a_warning() {
         let gap = |leader| {
             let partitions = vec![Partition { leader, ..Default::default() }];
             let topics = [("offsets".into(), Topic { partitions, ..Default::default() })].into();
-            Gap::without_coordinator(&Layout { topics, ..Default::default() }, "offsets", "groups")
+            ListingWarning::without_coordinator(
+                &Layout { topics, ..Default::default() },
+                "offsets",
+                "groups",
+            )
         };
         assert_eq!(gap(Some(1)), None);
         let message = gap(None).unwrap().message;

@@ -9,9 +9,9 @@ use kafka::messages::describe_transactions::TransactionState;
 use kafka::messages::{DescribeTransactionsRequest, ListTransactionsRequest};
 use serde::Serialize;
 
-use super::{Gap, GapKind, Listing, from_all_brokers};
-use crate::links::Links;
-use crate::observe::Observer;
+use super::{Listing, ListingWarning, ListingWarningKind, from_all_brokers};
+use crate::links::BrokerConnections;
+use crate::observe::ClusterMonitor;
 
 /// The maximum number of partitions listed per transaction.
 const PARTITIONS_MAX: usize = 20;
@@ -61,10 +61,11 @@ impl TransactionRow {
     }
 }
 
-impl Observer {
+impl ClusterMonitor {
     pub(crate) async fn list_transactions(&self, find: &str) -> Transactions {
-        let layout = self.known().layout.clone();
-        let (mut links, request) = (self.links_to(&layout), ListTransactionsRequest::default());
+        let layout = self.lock_model().layout.clone();
+        let (mut links, request) =
+            (self.broker_connections(&layout), ListTransactionsRequest::default());
         let listed = from_all_brokers(&mut links, "transactions", &request, |broker, response| {
             let rows = response.transaction_states.iter().map(|it| TransactionRow {
                 transactional_id: it.transactional_id.to_string(),
@@ -76,7 +77,7 @@ impl Observer {
             (response.error_code, rows.collect())
         });
         let ((mut all, mut gaps), sees_all) = tokio::join!(listed, self.has_no_authorizer());
-        gaps.extend(Gap::without_coordinator(
+        gaps.extend(ListingWarning::without_coordinator(
             &layout,
             client::TRANSACTION_STATE_TOPIC,
             "transactions",
@@ -89,7 +90,7 @@ impl Observer {
             if !sees_all {
                 let message =
                     "Only transactional IDs that the console's principal may describe are listed.";
-                gaps.push(Gap::new(GapKind::Filtered, message));
+                gaps.push(ListingWarning::new(ListingWarningKind::Filtered, message));
             }
         }
         let open = all.iter().flatten().filter(|it| it.is_open()).count();
@@ -109,14 +110,14 @@ impl Observer {
             let message = "Only topics that the console's principal may describe were searched. A \
                            transaction also appears to hang if the principal may not describe its \
                            transactional ID.";
-            gaps.push(Gap::new(GapKind::Filtered, message));
+            gaps.push(ListingWarning::new(ListingWarningKind::Filtered, message));
         }
         Ok(Listing::new(Some(Vec::from_iter(hanging)), gaps, "", |_| String::new()))
     }
 }
 
 /// Fills in the displayed rows with one DescribeTransactions request per coordinator.
-async fn describe(links: &mut Links, listing: &mut Listing<TransactionRow>) {
+async fn describe(links: &mut BrokerConnections, listing: &mut Listing<TransactionRow>) {
     let calls = links.brokers.iter_mut().filter_map(|(id, link)| {
         let rows = listing.rows.iter().filter(|it| it.coordinator == *id);
         let transactional_ids: Vec<_> =
@@ -128,11 +129,11 @@ async fn describe(links: &mut Links, listing: &mut Listing<TransactionRow>) {
     for (id, response) in join_all(calls).await {
         let action = format!("describe the transactions of broker {id}");
         let described =
-            response.map_err(|error| Gap::failed(&action, error)).and_then(|response| {
+            response.map_err(|error| ListingWarning::failed(&action, error)).and_then(|response| {
                 // Tolerate IDs that expired between ListTransactions and DescribeTransactions.
                 let expired = ErrorCode::TransactionalIdNotFound.code();
                 for it in response.transaction_states.iter().filter(|it| it.error_code != expired) {
-                    Gap::check(&action, it.error_code, None)?;
+                    ListingWarning::check(&action, it.error_code, None)?;
                     let rows = listing.rows.iter_mut();
                     rows.filter(|row| row.transactional_id == *it.transactional_id)
                         .for_each(|row| row.add_details(it));

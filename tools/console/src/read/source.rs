@@ -12,8 +12,8 @@ use records::{
 };
 use uuid::Uuid;
 
-use super::{Needle, Range, Shown};
-use crate::links::Link;
+use super::{OffsetRange, RecordView, SearchFilter};
+use crate::links::BrokerConnection;
 
 const FETCH_BYTES: i32 = 8 << 20;
 /// The maximum decompressed size of one batch.
@@ -21,8 +21,8 @@ const BATCH_BYTES_MAX: usize = 256 << 20;
 
 /// The result of fetching offset ranges from the partitions that one broker leads.
 #[derive(Default)]
-pub(super) struct Read {
-    pub(super) records: Vec<Shown>,
+pub(super) struct FetchResult {
+    pub(super) records: Vec<RecordView>,
     /// The partitions whose offset ranges were read completely.
     pub(super) done: Vec<i32>,
     pub(super) failure: Option<String>,
@@ -30,19 +30,23 @@ pub(super) struct Read {
 
 /// The topic that the console's record browser reads, and the filters that select which records to
 /// show.
-pub(super) struct Source<'a> {
+pub(super) struct RecordSource<'a> {
     pub(super) name: &'a str,
     pub(super) id: Uuid,
     pub(super) isolation: Isolation,
-    pub(super) needle: Option<&'a Needle>,
+    pub(super) needle: Option<&'a SearchFilter>,
     pub(super) value_bytes_max: usize,
 }
 
-impl Source<'_> {
-    pub(super) async fn read_from(&self, link: &mut Link, ranges: Vec<(i32, Range)>) -> Read {
-        let mut read = Read::default();
+impl RecordSource<'_> {
+    pub(super) async fn read_from(
+        &self,
+        link: &mut BrokerConnection,
+        ranges: Vec<(i32, OffsetRange)>,
+    ) -> FetchResult {
+        let mut read = FetchResult::default();
         for (partition, range) in ranges {
-            match self.window(link, partition, range).await {
+            match self.read_range(link, partition, range).await {
                 Ok(records) => {
                     read.records.extend(records);
                     read.done.push(partition);
@@ -56,7 +60,12 @@ impl Source<'_> {
         read
     }
 
-    async fn window(&self, link: &mut Link, partition: i32, range: Range) -> Result<Vec<Shown>> {
+    async fn read_range(
+        &self,
+        link: &mut BrokerConnection,
+        partition: i32,
+        range: OffsetRange,
+    ) -> Result<Vec<RecordView>> {
         let mut found = Vec::new();
         let mut next = range.from;
         while next < range.to {
@@ -103,7 +112,7 @@ impl Source<'_> {
                 next = header.next_offset();
                 let batch = bytes.slice(place);
                 if !filter.is_aborted(&header, &batch) {
-                    self.open(partition, range, &header, &batch, &mut found)?;
+                    self.decode_batch(partition, range, &header, &batch, &mut found)?;
                 }
                 if next >= range.to {
                     break;
@@ -118,13 +127,13 @@ impl Source<'_> {
         Ok(found)
     }
 
-    fn open(
+    fn decode_batch(
         &self,
         partition: i32,
-        range: Range,
+        range: OffsetRange,
         header: &BatchHeader,
         batch: &Bytes,
-        found: &mut Vec<Shown>,
+        found: &mut Vec<RecordView>,
     ) -> Result<()> {
         if header.is_control() || header.records_count == 0 {
             return Ok(());
@@ -142,8 +151,8 @@ impl Source<'_> {
         for record in RecordIter::new(batch, BATCH_BYTES_MAX)? {
             let record = record?;
             let is_wanted = (range.from..range.to).contains(&record.offset);
-            if is_wanted && self.needle.is_none_or(|it| it.is_in(&record)) {
-                found.push(Shown::of(partition, &record, by_log, self.value_bytes_max));
+            if is_wanted && self.needle.is_none_or(|it| it.matches(&record)) {
+                found.push(RecordView::of(partition, &record, by_log, self.value_bytes_max));
             }
         }
         Ok(())

@@ -13,7 +13,7 @@ use std::process::{Command, ExitCode};
 use anyhow::{Context, Result, anyhow, bail};
 use clap::Parser;
 use config::{Role, Settings, setting};
-use container::plan::{Facts, Plan, Program, Trust, plan};
+use container::plan::{ContainerInfo, Plan, Program, ServerAuthentication, plan};
 use container::quorum::{self, InitialQuorum, OtherOptions};
 use container::{embedded_zookeeper, secrets, supervisor, volume};
 use uuid::Uuid;
@@ -100,13 +100,15 @@ fn serve(role: Option<Role>, format: Option<&Format>) -> Result<u8> {
     for option in ignored {
         eprintln!("janus-server: warning: {option} in {} has no effect", quorum::FORMAT_ARGUMENTS);
     }
-    let facts = Facts {
+    let facts = ContainerInfo {
         role,
         bitnami: variables.iter().any(|(name, _)| name.starts_with("KAFKA_CFG_")),
         address: own_address(&config::host_name()),
-        is_here: Some(is_here),
+        is_here: Some(is_local_host),
         host_name: config::host_name(),
-        data: volume::data_folder(&fs::read_to_string("/proc/self/mountinfo").unwrap_or_default()),
+        data: volume::data_directory(
+            &fs::read_to_string("/proc/self/mountinfo").unwrap_or_default(),
+        ),
         initial_quorum,
     };
     let ids = ["KAFKA_NODE_ID", "KAFKA_CFG_NODE_ID", "KAFKA_BROKER_ID", "KAFKA_CFG_BROKER_ID"];
@@ -135,7 +137,7 @@ fn serve(role: Option<Role>, format: Option<&Format>) -> Result<u8> {
     let cluster = volume::cluster_id(cluster);
 
     let Plan { programs, trust } = plan(&settings, &facts);
-    let mut shared = if format.is_some() { Vec::new() } else { shared(&settings, trust)? };
+    let mut shared = if format.is_some() { Vec::new() } else { shared_settings(&settings, trust)? };
     shared.extend(replaces_zookeeper.then(|| ("zookeeper.connect", String::new())));
     add_scram.extend(format.into_iter().flat_map(|it| it.add_scram.clone()));
     if !add_scram.is_empty() && programs.iter().all(|it| it.role == Role::Broker) {
@@ -181,17 +183,20 @@ fn own_address(host_name: &str) -> Option<String> {
 }
 
 /// Whether a host name or address belongs to this container, tested by binding to it.
-fn is_here(host: &str) -> bool {
+fn is_local_host(host: &str) -> bool {
     TcpListener::bind((host, 0)).is_ok()
 }
 
 /// The settings that both the broker and the controller get. Generates the cluster secret if
 /// needed.
-fn shared(settings: &Settings, trust: Trust) -> Result<Vec<(&'static str, String)>> {
+fn shared_settings(
+    settings: &Settings,
+    trust: ServerAuthentication,
+) -> Result<Vec<(&'static str, String)>> {
     let mut shared = vec![("node.id", settings.node_id().to_string())];
     match trust {
-        Trust::Given => {}
-        Trust::OwnSecret => {
+        ServerAuthentication::Given => {}
+        ServerAuthentication::OwnSecret => {
             let mut file = OpenOptions::new();
             let file = file.write(true).create(true).truncate(true).mode(0o600).open(SECRET);
             let secret = format!("{}{}\n", Uuid::new_v4().simple(), Uuid::new_v4().simple());
@@ -199,7 +204,7 @@ fn shared(settings: &Settings, trust: Trust) -> Result<Vec<(&'static str, String
                 .with_context(|| format!("cannot write {SECRET}"))?;
             shared.push(("janus.cluster.secret.file", SECRET.to_owned()));
         }
-        Trust::Anybody => {
+        ServerAuthentication::Anybody => {
             eprintln!(
                 "janus-server: warning: no cluster secret is configured, so any host that can \
                  reach this container can act as a cluster member; mount the same secret file in \

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use clap::Parser;
 use client::{Bootstrap, Client, Credentials};
-use container::tools::{Answer, Step, steps};
+use container::tools::{OutputHandling, Step, steps};
 use kafka::ApiKey;
 use kafka::messages::ApiVersionsRequest;
 use rustix::process::{Pid, Signal, kill_process};
@@ -23,7 +23,7 @@ const READY_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Debug, Parser)]
 struct Query {
     #[command(subcommand)]
-    direct: Direct,
+    direct: DirectTool,
     /// Client properties with TLS and SASL settings
     #[arg(
         short,
@@ -38,7 +38,7 @@ struct Query {
 
 /// Kafka tools that have no `janus` equivalent and query the cluster directly.
 #[derive(Debug, Parser)]
-enum Direct {
+enum DirectTool {
     /// Print the API versions that each broker supports
     KafkaBrokerApiVersions {
         /// Bootstrap servers to connect to
@@ -94,7 +94,7 @@ fn main() -> ExitCode {
         Some(Err(error)) => return usage(&error),
         None if ["kafka-broker-api-versions", "kafka-cluster", "cub"].contains(&&*tool) => {
             match Query::try_parse_from([String::new()].into_iter().chain(arguments)) {
-                Ok(query) => ask(query),
+                Ok(query) => run_query(query),
                 Err(error) => return usage(&error),
             }
         }
@@ -124,26 +124,26 @@ fn usage(error: &clap::Error) -> ExitCode {
 /// Runs one `janus` command, with `exec` if its output needs no translation.
 fn run(step: Step) -> Result<()> {
     if let Some((list, topic)) = &step.only_with
-        && !document(list)?.as_array().into_iter().flatten().any(|it| it["name"] == **topic)
+        && !run_for_json(list)?.as_array().into_iter().flatten().any(|it| it["name"] == **topic)
     {
         return Ok(());
     }
     let mut janus = Command::new("janus");
     janus.args(&step.arguments);
     let words = match step.answer {
-        Answer::AsItIs => return Err(janus.exec()).context("cannot start janus"),
-        Answer::Silent => {
+        OutputHandling::AsItIs => return Err(janus.exec()).context("cannot start janus"),
+        OutputHandling::Silent => {
             return Err(janus.stdout(Stdio::null()).exec()).context("cannot start janus");
         }
-        Answer::UntilIdle(idle) => return until_idle(janus, idle),
-        Answer::Words(words) => words,
+        OutputHandling::UntilIdle(idle) => return forward_until_idle(janus, idle),
+        OutputHandling::Words(words) => words,
     };
-    let said = words.of(&document(&step.arguments)?);
-    std::io::stdout().write_all(said.as_bytes()).context("cannot write to stdout")
+    let printed = words.format(&run_for_json(&step.arguments)?);
+    std::io::stdout().write_all(printed.as_bytes()).context("cannot write to stdout")
 }
 
 /// Runs `janus` and parses its JSON output. Exits if it fails, as it has already printed the error.
-fn document(arguments: &[String]) -> Result<Value> {
+fn run_for_json(arguments: &[String]) -> Result<Value> {
     let mut janus = Command::new("janus");
     let output =
         janus.args(arguments).stderr(Stdio::inherit()).output().context("cannot start janus")?;
@@ -155,7 +155,7 @@ fn document(arguments: &[String]) -> Result<Value> {
 
 /// Forwards the output of the `janus` consumer process. Stops the process gracefully once it has
 /// printed nothing for the duration `idle`.
-fn until_idle(mut janus: Command, idle: Duration) -> Result<()> {
+fn forward_until_idle(mut janus: Command, idle: Duration) -> Result<()> {
     let mut janus = janus.stdout(Stdio::piped()).spawn().context("cannot start janus")?;
     let mut records = janus.stdout.take().context("cannot read the output of janus")?;
     let (sender, received) = channel();
@@ -188,13 +188,13 @@ fn until_idle(mut janus: Command, idle: Duration) -> Result<()> {
 }
 
 #[tokio::main(flavor = "current_thread")]
-async fn ask(Query { direct, command_config }: Query) -> Result<()> {
+async fn run_query(Query { direct, command_config }: Query) -> Result<()> {
     let credentials =
         command_config.as_deref().map(Credentials::read).transpose()?.unwrap_or_default();
     let connect =
         async |servers: &str| Client::connect(&Bootstrap::new(servers, &credentials)).await;
     match direct {
-        Direct::KafkaBrokerApiVersions { bootstrap_server } => {
+        DirectTool::KafkaBrokerApiVersions { bootstrap_server } => {
             let mut client = connect(&bootstrap_server).await?;
             let metadata = client.metadata(Some(&[])).await?;
             // Brokers reject an ApiVersions request without a client software name.
@@ -215,12 +215,12 @@ async fn ask(Query { direct, command_config }: Query) -> Result<()> {
             }
             Ok(())
         }
-        Direct::KafkaCluster(KafkaCluster::ClusterId { bootstrap_server }) => {
+        DirectTool::KafkaCluster(KafkaCluster::ClusterId { bootstrap_server }) => {
             let client = connect(&bootstrap_server).await?;
             println!("Cluster ID: {}", client.cluster_id.as_deref().unwrap_or("null"));
             Ok(())
         }
-        Direct::Cub(Cub::KafkaReady { bootstrap_servers, brokers, timeout_s }) => {
+        DirectTool::Cub(Cub::KafkaReady { bootstrap_servers, brokers, timeout_s }) => {
             let deadline = Instant::now() + Duration::from_secs(timeout_s);
             loop {
                 let found = match connect(&bootstrap_servers).await {

@@ -2,7 +2,7 @@
 
 use clap::{ArgGroup, Parser};
 
-use super::{Cluster, Step, list, text};
+use super::{Cluster, Step, list, text_or};
 
 #[derive(Debug, Parser)]
 #[command(infer_long_args = true)]
@@ -51,15 +51,15 @@ impl Configs {
                 ["config", "get", &kind, &name].into_iter().chain(all).collect();
             let which = if self.all { "All" } else { "Dynamic" };
             let head = format!("{which} configs for {kind} {name} are:\n");
-            return Ok(vec![self.cluster.told(&arguments, move |settings| {
+            return Ok(vec![self.cluster.formatted_step(&arguments, move |settings| {
                 let line = |it: &serde_json::Value| {
-                    let (key, value) = (text(&it["key"], ""), text(&it["value"], "null"));
+                    let (key, value) = (text_or(&it["key"], ""), text_or(&it["value"], "null"));
                     format!("  {key}={value} sensitive={}\n", it["value"].is_null())
                 };
                 head.clone() + &list(settings).map(line).collect::<String>()
             })]);
         }
-        let added = self.add_config.as_deref().map(pairs).unwrap_or_default();
+        let added = self.add_config.as_deref().map(split_pairs).unwrap_or_default();
         let deleted: Vec<&str> = self.delete_config.iter().flat_map(|it| it.split(',')).collect();
         let mut steps = Vec::new();
         for (verb, what) in [("set", added), ("unset", deleted)] {
@@ -67,19 +67,22 @@ impl Configs {
                 let what: Vec<String> = what.iter().map(|it| it.replace(['[', ']'], "")).collect();
                 let what = what.iter().map(String::as_str);
                 let arguments = ["config", verb, &kind, &name].into_iter().chain(what);
-                steps.push(self.cluster.told(&arguments.collect::<Vec<_>>(), |_| String::new()));
+                steps.push(
+                    self.cluster.formatted_step(&arguments.collect::<Vec<_>>(), |_| String::new()),
+                );
             }
         }
         let last = steps.pop().ok_or("specify --add-config or --delete-config")?;
         let done = format!("Completed updating config for {kind} {name}.\n");
-        let answer = super::Answer::Words(super::Words(Box::new(move |_| done.clone())));
+        let answer =
+            super::OutputHandling::Words(super::OutputFormatter(Box::new(move |_| done.clone())));
         steps.push(Step { answer, ..last });
         Ok(steps)
     }
 }
 
 /// Splits `text` at commas outside square brackets.
-fn pairs(text: &str) -> Vec<&str> {
+fn split_pairs(text: &str) -> Vec<&str> {
     let mut open = false;
     let outside = |character| {
         open = (open || character == '[') && character != ']';
@@ -92,7 +95,7 @@ fn pairs(text: &str) -> Vec<&str> {
 mod tests {
     use serde_json::json;
 
-    use super::super::tests::{refusal, translate};
+    use super::super::tests::{translate, usage_error};
 
     const TOPIC: &str = "kafka-configs --bootstrap-server k:1 --entity-type topics --entity-name t";
 
@@ -102,7 +105,7 @@ mod tests {
             "{TOPIC} --alter --add-config cleanup.policy=[compact,delete],segment.ms=7 \
              --delete-config retention.ms,retention.bytes"
         );
-        let (run, said) = translate(&line, json!({}));
+        let (run, printed) = translate(&line, json!({}));
         assert_eq!(
             run,
             [
@@ -110,24 +113,24 @@ mod tests {
                 "--bootstrap k:1 --output json config unset topic t retention.ms retention.bytes"
             ]
         );
-        assert_eq!(said, "Completed updating config for topic t.\n");
+        assert_eq!(printed, "Completed updating config for topic t.\n");
     }
 
     #[test]
     fn settings_are_described() {
         let settings = json!([{"key": "segment.ms", "value": "7", "source": "topic"}]);
-        let (run, said) = translate(&format!("{TOPIC} --describe"), settings);
+        let (run, printed) = translate(&format!("{TOPIC} --describe"), settings);
         assert_eq!(run, ["--bootstrap k:1 --output json config get topic t"]);
-        assert_eq!(said, "Dynamic configs for topic t are:\n  segment.ms=7 sensitive=false\n");
+        assert_eq!(printed, "Dynamic configs for topic t are:\n  segment.ms=7 sensitive=false\n");
         let all = "kafka-configs --bootstrap-server k:1 --describe --entity-type brokers --entity-default";
         let (run, _) = translate(all, json!([]));
         assert_eq!(run, ["--bootstrap k:1 --output json config get broker default"]);
     }
 
     #[test]
-    fn what_is_missing_or_unknown_is_said() {
-        assert!(refusal(&format!("{TOPIC} --alter")).contains("--add-config"));
+    fn missing_or_unknown_options_are_reported() {
+        assert!(usage_error(&format!("{TOPIC} --alter")).contains("--add-config"));
         let users = "kafka-configs --bootstrap-server k:1 --describe --entity-type users";
-        assert!(refusal(users).contains("topics, brokers, groups"));
+        assert!(usage_error(users).contains("topics, brokers, groups"));
     }
 }

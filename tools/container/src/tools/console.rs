@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Parser;
 
-use super::{Answer, Cluster, Step};
+use super::{Cluster, OutputHandling, Step};
 
 /// The default separator between a key and a value.
 const SEPARATOR: &str = "\t";
@@ -36,8 +36,8 @@ pub(super) struct Producer {
 
 impl Producer {
     pub(super) fn steps(self) -> Result<Vec<Step>, String> {
-        known(&self.property, &["parse.key", "key.separator"])?;
-        known(&self.producer_property, &["acks", "compression.type"])?;
+        check_known_properties(&self.property, &["parse.key", "key.separator"])?;
+        check_known_properties(&self.producer_property, &["acks", "compression.type"])?;
         let mut arguments = vec!["produce", &self.topic];
         if find(&self.property, "parse.key") == Some("true") {
             let separator = find(&self.property, "key.separator").unwrap_or(SEPARATOR);
@@ -49,7 +49,7 @@ impl Producer {
         let codec = self.compression_codec.as_deref();
         let codec = codec.or(find(&self.producer_property, "compression.type"));
         arguments.extend(codec.into_iter().flat_map(|codec| ["--compression", codec]));
-        Ok(vec![self.cluster.step(&arguments, Answer::Silent)])
+        Ok(vec![self.cluster.step(&arguments, OutputHandling::Silent)])
     }
 }
 
@@ -93,7 +93,7 @@ pub(super) struct Consumer {
 
 impl Consumer {
     pub(super) fn steps(self) -> Result<Vec<Step>, String> {
-        known(&self.consumer_property, &["group.id", "auto.offset.reset"])?;
+        check_known_properties(&self.consumer_property, &["group.id", "auto.offset.reset"])?;
         let format = self.format()?;
         let mut arguments = vec!["consume", &self.topic, "--format", &format];
         let earliest = self.offset.as_deref() == Some("earliest")
@@ -115,7 +115,10 @@ impl Consumer {
             arguments.extend(value.into_iter().flat_map(|value| [flag, value]));
         }
         let idle = self.timeout_ms.map(Duration::from_millis);
-        Ok(vec![self.cluster.step(&arguments, idle.map_or(Answer::AsItIs, Answer::UntilIdle))])
+        Ok(vec![
+            self.cluster
+                .step(&arguments, idle.map_or(OutputHandling::AsItIs, OutputHandling::UntilIdle)),
+        ])
     }
 
     /// The columns that Kafka's formatter prints, in its order.
@@ -129,7 +132,7 @@ impl Consumer {
             ("print.value", "%v", true),
         ];
         let names: Vec<&str> = columns.iter().map(|it| it.0).chain(["key.separator"]).collect();
-        known(&self.property, &names)?;
+        check_known_properties(&self.property, &names)?;
         let wanted = columns.into_iter().filter(|(name, _, default)| {
             find(&self.property, name).map_or(*default, |value| value == "true")
         });
@@ -145,7 +148,7 @@ fn find<'a>(properties: &'a [String], key: &str) -> Option<&'a str> {
 }
 
 /// Rejects properties outside `keys`, instead of silently ignoring what Kafka's tool would apply.
-fn known(properties: &[String], keys: &[&str]) -> Result<(), String> {
+fn check_known_properties(properties: &[String], keys: &[&str]) -> Result<(), String> {
     let name = |property: &String| property.split('=').next().unwrap_or_default().to_owned();
     match properties.iter().map(name).find(|name| !keys.contains(&name.as_str())) {
         Some(name) => {
@@ -159,7 +162,7 @@ fn known(properties: &[String], keys: &[&str]) -> Result<(), String> {
 mod tests {
     use serde_json::Value;
 
-    use super::super::tests::{refusal, translate};
+    use super::super::tests::{translate, usage_error};
 
     fn run(line: &str) -> String {
         translate(line, Value::Null).0.remove(0)
@@ -176,7 +179,7 @@ mod tests {
             "--bootstrap k:1 produce t --key-separator : --acks 1"
         );
         let wrong = format!("{line} --property parse.headers=true");
-        assert!(refusal(&wrong).contains("unsupported property parse.headers"));
+        assert!(usage_error(&wrong).contains("unsupported property parse.headers"));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use clap::{ArgGroup, Parser};
 use serde_json::Value;
 
-use super::{Answer, Cluster, Step, list, names, text};
+use super::{Cluster, OutputHandling, Step, list, names, text_or};
 
 /// The columns of `--describe`, with the minimum widths of Kafka's tool.
 const COLUMNS: [(&str, usize); 9] = [
@@ -71,17 +71,20 @@ impl Groups {
     pub(super) fn steps(self) -> Result<Vec<Step>, String> {
         let cluster = &self.cluster;
         if self.list {
-            return Ok(vec![cluster.told(&["groups", "list"], |groups| names(groups, "group"))]);
+            return Ok(vec![
+                cluster.formatted_step(&["groups", "list"], |groups| names(groups, "group")),
+            ]);
         }
         let group = self.group.as_deref().ok_or("--group is required")?;
         if self.describe {
-            return Ok(vec![cluster.told(&["groups", "describe", group], describe)]);
+            return Ok(vec![cluster.formatted_step(&["groups", "describe", group], describe)]);
         }
         if self.delete {
             let done =
                 format!("Deletion of requested consumer groups ('{group}') was successful.\n");
             return Ok(vec![
-                cluster.told(&["groups", "delete", "--yes", group], move |_| done.clone()),
+                cluster
+                    .formatted_step(&["groups", "delete", "--yes", group], move |_| done.clone()),
             ]);
         }
         let topic = self.topic.as_deref().ok_or("--topic is required")?;
@@ -101,7 +104,7 @@ impl Groups {
         arguments.extend(partition.into_iter().flat_map(|partition| ["--partition", partition]));
         // As in Kafka's tool, a reset is a dry run unless `--execute` is given.
         arguments.extend(self.execute.then_some("--execute"));
-        Ok(vec![cluster.step(&arguments, Answer::AsItIs)])
+        Ok(vec![cluster.step(&arguments, OutputHandling::AsItIs)])
     }
 }
 
@@ -120,7 +123,7 @@ fn describe(group: &Value) -> String {
             &member["host"],
             &member["client_id"],
         ];
-        line(cells.map(|cell| text(cell, "-")))
+        line(cells.map(|cell| text_or(cell, "-")))
     };
     let rows = list(&group["offsets"]).map(row);
     ["\n".to_owned(), line(COLUMNS.map(|(name, _)| name.to_owned()))]
@@ -139,18 +142,18 @@ fn line(cells: [String; COLUMNS.len()]) -> String {
 mod tests {
     use serde_json::json;
 
-    use super::super::tests::{refusal, translate};
+    use super::super::tests::{translate, usage_error};
 
     #[test]
     fn a_description_has_kafkas_columns() {
         let offset = json!({"topic": "orders", "partition": 0, "committed": 2, "end": 5, "lag": 3,
                             "member": null});
         let group = json!({"group": "g", "members": [], "offsets": [offset]});
-        let (run, said) =
+        let (run, printed) =
             translate("kafka-consumer-groups --bootstrap-server k:1 --describe --group g", group);
         assert_eq!(run, ["--bootstrap k:1 --output json groups describe g"]);
         assert_eq!(
-            said,
+            printed,
             "\nGROUP           TOPIC           PARTITION  CURRENT-OFFSET  LOG-END-OFFSET  LAG             \
              CONSUMER-ID     HOST            CLIENT-ID\n\
              g               orders          0          2               5               3               \
@@ -159,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets_are_reset_only_when_told_so() {
+    fn offsets_are_reset_only_with_execute() {
         let line =
             "kafka-consumer-groups --bootstrap-server k:1 --reset-offsets --group g --topic t:1";
         let reset = |more: &str| translate(&format!("{line} {more}"), json!({})).0.remove(0);
@@ -169,6 +172,6 @@ mod tests {
             format!("{start}earliest --partition 1 --execute")
         );
         assert_eq!(reset("--shift-by -5"), format!("{start}-5 --partition 1"));
-        assert!(refusal(line).contains("--to-earliest"));
+        assert!(usage_error(line).contains("--to-earliest"));
     }
 }

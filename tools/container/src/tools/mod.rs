@@ -15,7 +15,7 @@ use serde_json::Value;
 #[derive(Debug)]
 pub struct Step {
     pub arguments: Vec<String>,
-    pub answer: Answer,
+    pub answer: OutputHandling,
     /// Implements `--if-exists`: the `janus` arguments that list topics, and the topic to look for.
     /// This step is skipped if the topic is not listed.
     pub only_with: Option<(Vec<String>, String)>,
@@ -23,19 +23,19 @@ pub struct Step {
 
 /// How the output of `janus` becomes the Kafka tool's output.
 #[derive(Debug)]
-pub enum Answer {
+pub enum OutputHandling {
     /// Print the output unchanged.
     AsItIs,
     /// Discard the output.
     Silent,
     /// Convert the JSON output to the Kafka tool's text format.
-    Words(Words),
+    Words(OutputFormatter),
     /// Print the output unchanged, and stop once none has arrived for this long.
     UntilIdle(Duration),
 }
 
 /// Formats the JSON output of `janus` as the Kafka tool would print it.
-pub struct Words(Box<dyn Fn(&Value) -> String>);
+pub struct OutputFormatter(Box<dyn Fn(&Value) -> String>);
 
 /// Connection options.
 #[derive(Debug, Args)]
@@ -76,7 +76,7 @@ pub fn steps(tool: &str, arguments: &[String]) -> Option<Result<Vec<Step>, clap:
         "kafka-console-consumer" => parse(arguments, console::Consumer::steps),
         "kafka-storage" => parse(arguments, |_: RandomUuid| {
             let arguments = ["format", "--random-cluster-id"].map(str::to_owned).into();
-            Ok(vec![Step { arguments, answer: Answer::AsItIs, only_with: None }])
+            Ok(vec![Step { arguments, answer: OutputHandling::AsItIs, only_with: None }])
         }),
         _ => return None,
     })
@@ -90,7 +90,7 @@ enum RandomUuid {
 
 impl Cluster {
     /// Builds a `janus` command for this cluster, whose output is handled as `answer` specifies.
-    fn step(&self, arguments: &[&str], answer: Answer) -> Step {
+    fn step(&self, arguments: &[&str], answer: OutputHandling) -> Step {
         let common = ["--bootstrap", &self.bootstrap_server];
         let credentials = self.command_config.iter().flat_map(|file| ["--command-config", file]);
         let all = common.into_iter().chain(credentials).chain(arguments.iter().copied());
@@ -98,19 +98,23 @@ impl Cluster {
     }
 
     /// Builds a `janus` command whose JSON output `words` converts to the Kafka tool's format.
-    fn told(&self, arguments: &[&str], words: impl Fn(&Value) -> String + 'static) -> Step {
+    fn formatted_step(
+        &self,
+        arguments: &[&str],
+        words: impl Fn(&Value) -> String + 'static,
+    ) -> Step {
         let arguments: Vec<&str> = ["--output", "json"].iter().chain(arguments).copied().collect();
-        self.step(&arguments, Answer::Words(Words(Box::new(words))))
+        self.step(&arguments, OutputHandling::Words(OutputFormatter(Box::new(words))))
     }
 }
 
-impl Words {
-    pub fn of(&self, document: &Value) -> String {
+impl OutputFormatter {
+    pub fn format(&self, document: &Value) -> String {
         self.0(document)
     }
 }
 
-impl std::fmt::Debug for Words {
+impl std::fmt::Debug for OutputFormatter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Words")
     }
@@ -122,7 +126,7 @@ fn list(value: &Value) -> impl Iterator<Item = &Value> {
 }
 
 /// Formats a JSON value as Kafka prints it, or returns `or` if it is null.
-fn text(value: &Value, or: &str) -> String {
+fn text_or(value: &Value, or: &str) -> String {
     match value {
         Value::Null => or.to_owned(),
         Value::String(text) => text.clone(),
@@ -132,7 +136,7 @@ fn text(value: &Value, or: &str) -> String {
 }
 
 fn text_of(value: &Value) -> String {
-    text(value, "")
+    text_or(value, "")
 }
 
 /// Lists the value of `field` in each element of a JSON array, one per line.
@@ -150,13 +154,13 @@ mod tests {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         let steps = steps(&words[0], &words).unwrap().unwrap_or_else(|error| panic!("{error}"));
         let last = match &steps.last().unwrap().answer {
-            Answer::Words(words) => words.of(&document),
+            OutputHandling::Words(words) => words.format(&document),
             other => format!("{other:?}"),
         };
         (steps.into_iter().map(|step| step.arguments.join(" ")).collect(), last)
     }
 
-    pub(super) fn refusal(line: &str) -> String {
+    pub(super) fn usage_error(line: &str) -> String {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         steps(&words[0], &words).unwrap().unwrap_err().to_string()
     }
@@ -175,7 +179,7 @@ mod tests {
     #[test]
     fn every_tool_has_consistent_options_and_asks_for_the_cluster() {
         for tool in TRANSLATED {
-            let error = refusal(tool);
+            let error = usage_error(tool);
             let asks = ["--bootstrap-server", "Usage"].iter().any(|it| error.contains(it));
             assert!(asks, "{tool}: {error}");
         }

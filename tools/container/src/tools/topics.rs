@@ -3,7 +3,7 @@
 use clap::{ArgGroup, Parser};
 use serde_json::Value;
 
-use super::{Cluster, Step, list, names, text, text_of};
+use super::{Cluster, Step, list, names, text_of, text_or};
 
 #[derive(Debug, Parser)]
 #[command(infer_long_args = true)]
@@ -63,14 +63,14 @@ impl Topics {
         if self.list {
             let internal = if self.exclude_internal { &[][..] } else { &["--internal"] };
             let arguments = [&["topics", "list"], internal].concat();
-            return Ok(vec![cluster.told(&arguments, |topics| names(topics, "name"))]);
+            return Ok(vec![cluster.formatted_step(&arguments, |topics| names(topics, "name"))]);
         }
         let topic = self.topic.as_deref();
         if self.describe {
             let arguments: Vec<&str> = ["topics", "describe"].into_iter().chain(topic).collect();
             let (under, unavailable) =
                 (self.under_replicated_partitions, self.unavailable_partitions);
-            return Ok(vec![cluster.told(&arguments, move |topics| {
+            return Ok(vec![cluster.formatted_step(&arguments, move |topics| {
                 let wanted = |partition: &Value| {
                     let length = |field: &str| partition[field].as_array().map_or(0, Vec::len);
                     (!under || length("isr") < length("replicas"))
@@ -82,12 +82,15 @@ impl Topics {
         }
         let topic = topic.ok_or("--topic is required")?;
         if self.delete {
-            let list = cluster.told(&["topics", "list", "--internal"], |_| String::new()).arguments;
+            let list = cluster
+                .formatted_step(&["topics", "list", "--internal"], |_| String::new())
+                .arguments;
             let delete = |name: &str| {
                 let only_with = self.if_exists.then(|| (list.clone(), name.to_owned()));
                 Step {
                     only_with,
-                    ..cluster.told(&["topics", "delete", "--yes", name], |_| String::new())
+                    ..cluster
+                        .formatted_step(&["topics", "delete", "--yes", name], |_| String::new())
                 }
             };
             return Ok(topic.split(',').map(delete).collect());
@@ -103,10 +106,13 @@ impl Topics {
         arguments.extend(self.config.iter().flat_map(|config| ["--config", config]));
         arguments.extend(self.if_not_exists.then_some("--if-not-exists"));
         let created = format!("Created topic {topic}.\n");
-        Ok(vec![cluster.told(&arguments, move |answer| match answer["created"].as_bool() {
-            Some(true) => created.clone(),
-            _ => String::new(),
-        })])
+        Ok(vec![cluster.formatted_step(
+            &arguments,
+            move |answer| match answer["created"].as_bool() {
+                Some(true) => created.clone(),
+                _ => String::new(),
+            },
+        )])
     }
 }
 
@@ -128,7 +134,7 @@ fn describe(topic: &Value, whole: bool, wanted: impl Fn(&Value) -> bool) -> Stri
         format!(
             "\tTopic: {name}\tPartition: {}\tLeader: {}\tReplicas: {}\tIsr: {}\n",
             text_of(&it["partition"]),
-            text(&it["leader"], "none"),
+            text_or(&it["leader"], "none"),
             text_of(&it["replicas"]),
             text_of(&it["isr"])
         )
@@ -141,28 +147,28 @@ fn describe(topic: &Value, whole: bool, wanted: impl Fn(&Value) -> bool) -> Stri
 mod tests {
     use serde_json::json;
 
-    use super::super::tests::{refusal, translate};
+    use super::super::tests::{translate, usage_error};
 
     #[test]
-    fn a_job_creates_its_topics() {
+    fn create_is_translated_with_its_options() {
         let line = "kafka-topics --bootstrap-server kafka:9092 --create --if-not-exists --topic orders \
                     --partitions 3 --replication-factor=1 --config retention.ms=1000";
-        let (run, said) = translate(line, json!({"name": "orders", "created": true}));
+        let (run, printed) = translate(line, json!({"name": "orders", "created": true}));
         assert_eq!(
             run,
             ["--bootstrap kafka:9092 --output json topics create orders --partitions 3 \
               --replication-factor 1 --config retention.ms=1000 --if-not-exists"]
         );
-        assert_eq!(said, "Created topic orders.\n");
+        assert_eq!(printed, "Created topic orders.\n");
         assert_eq!(translate(line, json!({"name": "orders", "created": false})).1, "");
     }
 
     #[test]
     fn a_list_has_a_name_on_each_line() {
         let topics = json!([{"name": "a", "partitions": 1}, {"name": "b", "partitions": 2}]);
-        let (run, said) = translate("kafka-topics --list --bootstrap-server kafka:9092", topics);
+        let (run, printed) = translate("kafka-topics --list --bootstrap-server kafka:9092", topics);
         assert_eq!(run, ["--bootstrap kafka:9092 --output json topics list --internal"]);
-        assert_eq!(said, "a\nb\n");
+        assert_eq!(printed, "a\nb\n");
     }
 
     #[test]
@@ -189,17 +195,18 @@ mod tests {
     #[test]
     fn topics_are_deleted_one_by_one() {
         let line = "kafka-topics --bootstrap-server k:1 --delete --topic a,b --if-exists";
-        let (run, said) = translate(line, json!({"deleted": ["b"]}));
+        let (run, printed) = translate(line, json!({"deleted": ["b"]}));
         let delete = "--bootstrap k:1 --output json topics delete --yes";
         assert_eq!(run, [format!("{delete} a"), format!("{delete} b")]);
-        assert_eq!(said, "");
+        assert_eq!(printed, "");
     }
 
     #[test]
-    fn what_is_missing_is_said() {
+    fn missing_options_are_reported() {
         assert!(
-            refusal("kafka-topics --bootstrap-server k:1 --create").contains("--topic is required")
+            usage_error("kafka-topics --bootstrap-server k:1 --create")
+                .contains("--topic is required")
         );
-        assert!(refusal("kafka-topics --bootstrap-server k:1").contains("--create"));
+        assert!(usage_error("kafka-topics --bootstrap-server k:1").contains("--create"));
     }
 }

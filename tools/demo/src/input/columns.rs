@@ -10,7 +10,7 @@ use super::times::time_of_day;
 
 /// The purchase field, such as customer or amount, that an input column provides.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Role {
+pub enum ColumnRole {
     /// The customer ID.
     Customer,
     /// The purchase date, if the input has separate date and time columns.
@@ -31,30 +31,30 @@ pub enum Role {
     Country,
 }
 
-impl Role {
-    const ALL: [Role; 9] = [
-        Role::Customer,
-        Role::Date,
-        Role::Time,
-        Role::Product,
-        Role::Quantity,
-        Role::Amount,
-        Role::Price,
-        Role::Order,
-        Role::Country,
+impl ColumnRole {
+    const ALL: [ColumnRole; 9] = [
+        ColumnRole::Customer,
+        ColumnRole::Date,
+        ColumnRole::Time,
+        ColumnRole::Product,
+        ColumnRole::Quantity,
+        ColumnRole::Amount,
+        ColumnRole::Price,
+        ColumnRole::Order,
+        ColumnRole::Country,
     ];
 
-    fn word(self) -> &'static str {
+    fn as_str(self) -> &'static str {
         match self {
-            Role::Customer => "customer",
-            Role::Date => "date",
-            Role::Time => "time",
-            Role::Product => "product",
-            Role::Quantity => "quantity",
-            Role::Amount => "amount",
-            Role::Price => "price",
-            Role::Order => "order",
-            Role::Country => "country",
+            ColumnRole::Customer => "customer",
+            ColumnRole::Date => "date",
+            ColumnRole::Time => "time",
+            ColumnRole::Product => "product",
+            ColumnRole::Quantity => "quantity",
+            ColumnRole::Amount => "amount",
+            ColumnRole::Price => "price",
+            ColumnRole::Order => "order",
+            ColumnRole::Country => "country",
         }
     }
 
@@ -62,7 +62,7 @@ impl Role {
     /// underscores.
     fn common_names(self) -> &'static [&'static str] {
         match self {
-            Role::Customer => &[
+            ColumnRole::Customer => &[
                 "customer",
                 "customerid",
                 "custid",
@@ -79,8 +79,8 @@ impl Role {
             ],
             // No header name identifies a separate date column. Instead,
             // `Columns::pair_date_and_time` detects such a column from the first row's values.
-            Role::Date => &[],
-            Role::Time => &[
+            ColumnRole::Date => &[],
+            ColumnRole::Time => &[
                 "time",
                 "timestamp",
                 "invoicedate",
@@ -96,7 +96,7 @@ impl Role {
                 "datahora",
                 "timems",
             ],
-            Role::Product => &[
+            ColumnRole::Product => &[
                 "product",
                 "productname",
                 "description",
@@ -110,8 +110,8 @@ impl Role {
                 "produto",
                 "idproduto",
             ],
-            Role::Quantity => &["quantity", "qty", "units", "count", "quantidade", "qtd"],
-            Role::Amount => &[
+            ColumnRole::Quantity => &["quantity", "qty", "units", "count", "quantidade", "qtd"],
+            ColumnRole::Amount => &[
                 "amount",
                 "totalamount",
                 "total",
@@ -123,8 +123,8 @@ impl Role {
                 "valor",
                 "valortotal",
             ],
-            Role::Price => &["price", "unitprice", "priceeach", "preco", "precounitario"],
-            Role::Order => &[
+            ColumnRole::Price => &["price", "unitprice", "priceeach", "preco", "precounitario"],
+            ColumnRole::Order => &[
                 "order",
                 "orderid",
                 "ordernumber",
@@ -138,33 +138,33 @@ impl Role {
                 "receipt",
                 "pedido",
             ],
-            Role::Country => &["country", "pais"],
+            ColumnRole::Country => &["country", "pais"],
         }
     }
 }
 
-impl fmt::Display for Role {
+impl fmt::Display for ColumnRole {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.word())
+        f.write_str(self.as_str())
     }
 }
 
 /// The column mapping from `--map`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Mapping(BTreeMap<Role, String>);
+pub struct Mapping(BTreeMap<ColumnRole, String>);
 
 impl Mapping {
     /// Parses `customer=COL,time=COL,...`.
     pub fn parse(given: &str) -> Result<Mapping, InputError> {
         let wrong = |problem: String| InputError::Map { given: given.to_owned(), problem };
-        let words = Role::ALL.map(Role::word).join(", ");
+        let words = ColumnRole::ALL.map(ColumnRole::as_str).join(", ");
         let mut mapping = BTreeMap::new();
         for part in given.split(',').filter(|part| !part.trim().is_empty()) {
             let Some((word, column)) = part.split_once('=') else {
                 return Err(wrong(format!("'{part}' is not in the form FIELD=COLUMN")));
             };
             let (word, column) = (word.trim(), column.trim());
-            let Some(role) = Role::ALL.into_iter().find(|role| role.word() == word) else {
+            let Some(role) = ColumnRole::ALL.into_iter().find(|role| role.as_str() == word) else {
                 return Err(wrong(format!("unknown field '{word}'; expected one of: {words}")));
             };
             if column.is_empty() {
@@ -179,16 +179,18 @@ impl Mapping {
 
     /// Counts the purchase fields, such as customer or amount, for which the header `names` has a
     /// column.
-    pub(super) fn recognized(&self, names: &[String]) -> usize {
-        Role::ALL.into_iter().filter_map(|role| self.position(role, names)).count()
+    pub(super) fn count_recognized(&self, names: &[String]) -> usize {
+        ColumnRole::ALL.into_iter().filter_map(|role| self.position(role, names)).count()
     }
 
-    fn position(&self, role: Role, names: &[String]) -> Option<usize> {
-        let position = |wanted: &str| names.iter().position(|name| normal(name) == wanted);
+    fn position(&self, role: ColumnRole, names: &[String]) -> Option<usize> {
+        let position =
+            |wanted: &str| names.iter().position(|name| normalize_column_name(name) == wanted);
         match self.0.get(&role) {
-            Some(wanted) => {
-                names.iter().position(|name| name == wanted).or_else(|| position(&normal(wanted)))
-            }
+            Some(wanted) => names
+                .iter()
+                .position(|name| name == wanted)
+                .or_else(|| position(&normalize_column_name(wanted))),
             None => role.common_names().iter().find_map(|known| position(known)),
         }
     }
@@ -197,7 +199,7 @@ impl Mapping {
 /// The index and name of the input column for each purchase field, such as customer or amount.
 #[derive(Debug, Clone)]
 pub(super) struct Columns {
-    found: BTreeMap<Role, (usize, String)>,
+    found: BTreeMap<ColumnRole, (usize, String)>,
 }
 
 impl Columns {
@@ -211,7 +213,7 @@ impl Columns {
         let missing =
             |role| InputError::NoColumn { path: path.to_owned(), role, found: names.join(", ") };
         let mut found = BTreeMap::new();
-        for role in Role::ALL {
+        for role in ColumnRole::ALL {
             if let Some(index) = mapping.position(role, names) {
                 found.insert(role, (index, names[index].clone()));
             } else if let Some(wanted) = mapping.0.get(&role) {
@@ -221,26 +223,26 @@ impl Columns {
             }
         }
         // Without a separate time column, read the whole timestamp from the date column.
-        if let Some(date) = found.get(&Role::Date).cloned()
-            && *found.entry(Role::Time).or_insert(date.clone()) == date
+        if let Some(date) = found.get(&ColumnRole::Date).cloned()
+            && *found.entry(ColumnRole::Time).or_insert(date.clone()) == date
         {
-            found.remove(&Role::Date);
+            found.remove(&ColumnRole::Date);
         }
         // If the amount is mapped to a column that is named like a unit price, treat it as the
         // price.
-        if let Some((_, name)) = found.get(&Role::Amount)
-            && Role::Price.common_names().contains(&normal(name).as_str())
-            && let Some(column) = found.remove(&Role::Amount)
+        if let Some((_, name)) = found.get(&ColumnRole::Amount)
+            && ColumnRole::Price.common_names().contains(&normalize_column_name(name).as_str())
+            && let Some(column) = found.remove(&ColumnRole::Amount)
         {
-            found.insert(Role::Price, column);
+            found.insert(ColumnRole::Price, column);
         }
-        for role in [Role::Customer, Role::Time] {
+        for role in [ColumnRole::Customer, ColumnRole::Time] {
             if !found.contains_key(&role) {
                 return Err(missing(role));
             }
         }
-        if !found.contains_key(&Role::Amount) && !found.contains_key(&Role::Price) {
-            return Err(missing(Role::Amount));
+        if !found.contains_key(&ColumnRole::Amount) && !found.contains_key(&ColumnRole::Price) {
+            return Err(missing(ColumnRole::Amount));
         }
         Ok(Columns { found })
     }
@@ -248,50 +250,52 @@ impl Columns {
     /// Detects from the first row whether the date and the time of day are in separate columns, and
     /// if so maps both.
     pub(super) fn pair_date_and_time(&mut self, names: &[String], row: &Row, mapping: &Mapping) {
-        let Some(time) = self.text(row, Role::Time).filter(|_| !self.has(Role::Date)) else {
+        let Some(time) = self.text(row, ColumnRole::Time).filter(|_| !self.has(ColumnRole::Date))
+        else {
             return;
         };
         let is_clock = |index: usize| matches!(row.cells.get(index), Some(Cell::Text(text)) if time_of_day(text).is_some());
         let find = |is_wanted: &dyn Fn(usize, &str) -> bool| {
-            let index =
-                (0..names.len()).find(|index| is_wanted(*index, &normal(&names[*index])))?;
+            let index = (0..names.len())
+                .find(|index| is_wanted(*index, &normalize_column_name(&names[*index])))?;
             Some((index, names[index].clone()))
         };
         if time_of_day(&time).is_some() {
-            let date = Role::Time
+            let date = ColumnRole::Time
                 .common_names()
                 .iter()
                 .find_map(|known| find(&|index, name| name == *known && !is_clock(index)));
-            self.found.extend(date.map(|date| (Role::Date, date)));
-        } else if !time.contains(':') && !mapping.0.contains_key(&Role::Time) {
+            self.found.extend(date.map(|date| (ColumnRole::Date, date)));
+        } else if !time.contains(':') && !mapping.0.contains_key(&ColumnRole::Time) {
             // Look for a time column named like the date column: `order_time` for `order_date`.
-            let wanted =
-                normal(self.name(Role::Time)).replace("date", "time").replace("data", "hora");
+            let wanted = normalize_column_name(self.name(ColumnRole::Time))
+                .replace("date", "time")
+                .replace("data", "hora");
             if let Some(clock) = find(&|index, name| name == wanted && is_clock(index)) {
-                let date = self.found.insert(Role::Time, clock);
-                self.found.extend(date.map(|date| (Role::Date, date)));
+                let date = self.found.insert(ColumnRole::Time, clock);
+                self.found.extend(date.map(|date| (ColumnRole::Date, date)));
             }
         }
     }
 
     /// Whether the input file has a column for the field `role`.
-    pub(super) fn has(&self, role: Role) -> bool {
+    pub(super) fn has(&self, role: ColumnRole) -> bool {
         self.found.contains_key(&role)
     }
 
     /// The header name of the column that is mapped to the field `role`.
-    pub(super) fn name(&self, role: Role) -> &str {
+    pub(super) fn name(&self, role: ColumnRole) -> &str {
         self.found.get(&role).map_or("", |(_, name)| name)
     }
 
     /// The row's cell for a field. `None` if the column is missing or the cell is empty.
-    pub(super) fn cell<'a>(&self, row: &'a Row, role: Role) -> Option<&'a Cell> {
+    pub(super) fn cell<'a>(&self, row: &'a Row, role: ColumnRole) -> Option<&'a Cell> {
         let cell = row.cells.get(self.found.get(&role)?.0);
         cell.filter(|cell| !matches!(cell, Cell::Text(text) if text.is_empty()))
     }
 
     /// The row's value for the field `role`, as text. `None` if it is missing or empty.
-    pub(super) fn text(&self, row: &Row, role: Role) -> Option<String> {
+    pub(super) fn text(&self, row: &Row, role: ColumnRole) -> Option<String> {
         let text = match self.cell(row, role)? {
             Cell::Text(text) => text.clone(),
             Cell::Number(number) => number.to_string(),
@@ -299,7 +303,7 @@ impl Columns {
         // Strip a trailing `.0`, because spreadsheets export numeric IDs as floats, such as
         // 17850.0.
         let whole = text.strip_suffix(".0").filter(|digits| {
-            matches!(role, Role::Customer | Role::Order)
+            matches!(role, ColumnRole::Customer | ColumnRole::Order)
                 && !digits.is_empty()
                 && digits.bytes().all(|byte| byte.is_ascii_digit())
         });
@@ -308,7 +312,7 @@ impl Columns {
 
     /// The date and time of a row, from one column or two.
     pub(super) fn time(&self, row: &Row) -> Option<String> {
-        match (self.text(row, Role::Date), self.text(row, Role::Time)) {
+        match (self.text(row, ColumnRole::Date), self.text(row, ColumnRole::Time)) {
             (Some(date), Some(time)) => Some(format!("{date} {time}")),
             (date, time) => date.or(time),
         }
@@ -324,9 +328,8 @@ impl fmt::Display for Columns {
     }
 }
 
-/// Normalizes a column name for comparison: lowercases it, and removes spaces, underscores and
-/// other punctuation.
-fn normal(name: &str) -> String {
+/// Lowercases the name, and removes spaces, underscores and other punctuation.
+fn normalize_column_name(name: &str) -> String {
     name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
 }
 
@@ -335,7 +338,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_malformed_map_says_what_is_wrong() {
+    fn a_malformed_column_mapping_is_rejected_with_the_reason() {
         for (given, expected) in [
             ("customer", "FIELD=COLUMN"),
             ("costumer=a", "expected one of: customer"),

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::candidates::{Candidates, Mismatch, Sample};
-use super::columns::{Columns, Role};
+use super::candidates::{FormatCandidates, FormatMismatch, SampleCell};
+use super::columns::{ColumnRole, Columns};
 use super::numbers::{self, DecimalMark};
 use super::rows::{Cell, Row};
 use super::times::{DateOrder, ParsedTime, TimeFormat};
@@ -17,64 +17,64 @@ const CURRENCIES_MAX: usize = 4;
 pub(super) struct Formats {
     decimal_mark: Option<DecimalMark>,
     date_order: Option<DateOrder>,
-    numbers: BTreeMap<Role, Candidates<DecimalMark>>,
-    times: Candidates<TimeFormat>,
+    numbers: BTreeMap<ColumnRole, FormatCandidates<DecimalMark>>,
+    times: FormatCandidates<TimeFormat>,
     currencies: BTreeSet<String>,
 }
 
 impl Formats {
     /// Starts with all formats that fit the user's decimal mark and date order, if given.
     pub(super) fn new(decimal_mark: Option<DecimalMark>, date_order: Option<DateOrder>) -> Self {
-        let times = Candidates::new(TimeFormat::all(date_order));
+        let times = FormatCandidates::new(TimeFormat::all(date_order));
         let (numbers, currencies) = Default::default();
         Self { decimal_mark, date_order, numbers, times, currencies }
     }
 
-    /// Parses a numeric cell, or returns `None` if it is empty. Until [`Self::decide`] has chosen
+    /// Parses a numeric cell, or returns `None` if it is empty. Until [`Self::choose_formats`] has chosen
     /// the decimal mark, only the result's sign is reliable.
-    pub(super) fn number(
+    pub(super) fn parse_number(
         &mut self,
         columns: &Columns,
         row: &Row,
-        role: Role,
+        role: ColumnRole,
     ) -> Result<Option<f64>, String> {
         let text = match columns.cell(row, role) {
             None => return Ok(None),
             Some(Cell::Number(number)) => return Ok(number.as_f64()),
             Some(Cell::Text(text)) => text,
         };
-        if role != Role::Quantity && self.currencies.len() < CURRENCIES_MAX {
+        if role != ColumnRole::Quantity && self.currencies.len() < CURRENCIES_MAX {
             self.currencies.extend(numbers::unit(text).map(str::to_owned));
         }
         let given = self.decimal_mark;
         let marks = [DecimalMark::Point, DecimalMark::Comma].into_iter();
         let marks = marks.filter(|mark| given.is_none_or(|given| given == *mark));
-        let candidates = self.numbers.entry(role).or_insert_with(|| Candidates::new(marks));
-        candidates.read(row.line, text).map(Some).map_err(|mismatch| {
+        let candidates = self.numbers.entry(role).or_insert_with(|| FormatCandidates::new(marks));
+        candidates.parse_and_narrow(row.line, text).map(Some).map_err(|mismatch| {
             let problem = match mismatch {
-                Mismatch::Conflict(Sample { line, text }) => {
+                FormatMismatch::Conflict(SampleCell { line, text }) => {
                     format!("has another decimal mark than '{text}' on line {line}")
                 }
-                Mismatch::Unknown if given.is_some() => {
+                FormatMismatch::Unknown if given.is_some() => {
                     "is not a number with the mark of --decimal-mark".to_owned()
                 }
-                Mismatch::Unknown => "is not a number".to_owned(),
+                FormatMismatch::Unknown => "is not a number".to_owned(),
             };
             let column = columns.name(role);
             format!("the {role} '{text}' in column {column} {problem}; correct or remove the row")
         })
     }
 
-    /// Parses a row's timestamp. Until [`Self::decide`] has chosen the date format, the result's
+    /// Parses a row's timestamp. Until [`Self::choose_formats`] has chosen the date format, the result's
     /// day and month may be swapped.
-    pub(super) fn time(&mut self, line: u64, text: &str) -> Result<ParsedTime, String> {
-        self.times.read(line, text).map_err(|mismatch| match mismatch {
-            Mismatch::Conflict(other) => format!(
+    pub(super) fn parse_time(&mut self, line: u64, text: &str) -> Result<ParsedTime, String> {
+        self.times.parse_and_narrow(line, text).map_err(|mismatch| match mismatch {
+            FormatMismatch::Conflict(other) => format!(
                 "the time '{text}' does not match the format of the preceding rows, such as '{}' on \
                  line {}; use one format in all rows",
                 other.text, other.line
             ),
-            Mismatch::Unknown => format!(
+            FormatMismatch::Unknown => format!(
                 "unrecognized time format '{text}'; {}use 2024-12-31 23:59:59, RFC 3339 or Unix time \
                  in seconds",
                 if self.date_order.is_some() { "check --date-order, or " } else { "" }
@@ -84,10 +84,13 @@ impl Formats {
 
     /// Chooses the number and time formats after the last row. Returns notes on any assumptions
     /// made. Fails with a line number and a message if a value is still ambiguous.
-    pub(super) fn decide(&mut self, columns: &Columns) -> Result<Vec<String>, (u64, String)> {
-        self.decide_numbers(columns)?;
+    pub(super) fn choose_formats(
+        &mut self,
+        columns: &Columns,
+    ) -> Result<Vec<String>, (u64, String)> {
+        self.choose_decimal_marks(columns)?;
         let mut remarks = Vec::new();
-        if let Some(Sample { line, text }) = self.times.ambiguity().cloned() {
+        if let Some(SampleCell { line, text }) = self.times.ambiguous_cell().cloned() {
             if !text.ends_with(['M', 'm']) {
                 let problem = format!(
                     "the date '{text}' is ambiguous, and no row shows whether the day or the month \
@@ -95,14 +98,14 @@ impl Formats {
                 );
                 return Err((line, problem));
             }
-            self.times = Candidates::new(TimeFormat::all(Some(DateOrder::MonthFirst)));
+            self.times = FormatCandidates::new(TimeFormat::all(Some(DateOrder::MonthFirst)));
             remarks.push(
                 "dates are read as month/day/year because the times have AM or PM (override with \
                  --date-order dmy)"
                     .to_owned(),
             );
         }
-        if self.times.fitting() == [TimeFormat::Serial] {
+        if self.times.remaining_formats() == [TimeFormat::Serial] {
             remarks.push("times are read as the serial dates of a spreadsheet".to_owned());
         }
         if self.currencies.len() > 1 {
@@ -114,12 +117,16 @@ impl Formats {
 
     /// Chooses each numeric column's decimal mark (point or comma). An ambiguous column takes the
     /// mark that the other columns agree on.
-    fn decide_numbers(&mut self, columns: &Columns) -> Result<(), (u64, String)> {
-        let decided = self.numbers.values().map(Candidates::fitting).filter(|it| it.len() == 1);
+    fn choose_decimal_marks(&mut self, columns: &Columns) -> Result<(), (u64, String)> {
+        let decided = self
+            .numbers
+            .values()
+            .map(FormatCandidates::remaining_formats)
+            .filter(|it| it.len() == 1);
         let mut decided: Vec<DecimalMark> = decided.flatten().copied().collect();
         decided.dedup();
         for (role, candidates) in &mut self.numbers {
-            let Some(Sample { line, text }) = candidates.ambiguity() else { continue };
+            let Some(SampleCell { line, text }) = candidates.ambiguous_cell() else { continue };
             if decided.len() != 1 {
                 let problem = format!(
                     "the {role} '{text}' in column {} is ambiguous, and no row shows whether the \
@@ -129,7 +136,7 @@ impl Formats {
                 );
                 return Err((*line, problem));
             }
-            *candidates = Candidates::new(decided.clone());
+            *candidates = FormatCandidates::new(decided.clone());
         }
         Ok(())
     }

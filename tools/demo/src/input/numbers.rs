@@ -43,12 +43,12 @@ impl Format for DecimalMark {
             Self::Point => ('.', ','),
             Self::Comma => (',', '.'),
         };
-        let Parts { is_negative, digits, .. } = Parts::of(text)?;
+        let NumberParts { is_negative, digits, .. } = NumberParts::parse(text)?;
         let plain = if digits.contains(['e', 'E']) {
             (!digits.contains(grouping)).then(|| digits.replace(decimal, "."))?
         } else {
             let (whole, fraction) = digits.split_once(decimal).unwrap_or((digits, ""));
-            format!("{}.{fraction}", ungrouped(whole, grouping)?)
+            format!("{}.{fraction}", strip_thousands_separators(whole, grouping)?)
         };
         let number = plain.parse::<f64>().ok().filter(|number| number.is_finite())?;
         Some(if is_negative { -number } else { number })
@@ -57,18 +57,18 @@ impl Format for DecimalMark {
 
 /// The currency or unit of a number, if it has one.
 pub(super) fn unit(text: &str) -> Option<&str> {
-    Parts::of(text).map(|parts| parts.unit).filter(|unit| !unit.is_empty())
+    NumberParts::parse(text).map(|parts| parts.unit).filter(|unit| !unit.is_empty())
 }
 
-struct Parts<'a> {
+struct NumberParts<'a> {
     is_negative: bool,
     unit: &'a str,
     /// The numeric part of the text, including separators and the exponent.
     digits: &'a str,
 }
 
-impl<'a> Parts<'a> {
-    fn of(text: &'a str) -> Option<Self> {
+impl<'a> NumberParts<'a> {
+    fn parse(text: &'a str) -> Option<Self> {
         // Strip a trailing `,-` or `.-`, which marks a whole amount (`5,-`) and is not a minus
         // sign.
         let text = text.strip_suffix(",-").or(text.strip_suffix(".-")).unwrap_or(text);
@@ -107,8 +107,8 @@ impl<'a> Parts<'a> {
     }
 }
 
-/// Strips the thousands separators from `1,234,567`, `1 234 567` or the Indian `12,34,567`.
-fn ungrouped(whole: &str, grouping: char) -> Option<String> {
+/// Accepts `1,234,567`, `1 234 567` and the Indian `12,34,567`.
+fn strip_thousands_separators(whole: &str, grouping: char) -> Option<String> {
     let groups: Vec<&str> = whole.split([grouping, ' ', '\'', '’']).collect();
     let is_valid = match &groups[..] {
         [first, middle @ .., last] => {
@@ -126,12 +126,12 @@ fn ungrouped(whole: &str, grouping: char) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn readings(text: &str) -> [Option<f64>; 2] {
+    fn parse_with_each_decimal_mark(text: &str) -> [Option<f64>; 2] {
         [DecimalMark::Point, DecimalMark::Comma].map(|mark| mark.parse(text))
     }
 
     #[test]
-    fn most_fractions_fit_one_decimal_mark() {
+    fn unambiguous_numbers_parse_with_only_one_decimal_mark() {
         for (text, expected) in [
             ("2.55", 2.55),
             ("0.125", 0.125),
@@ -146,28 +146,28 @@ mod tests {
             ("1.500E+03", 1500.0),
             ("($2.50)", -2.5),
         ] {
-            assert_eq!(readings(text), [Some(expected), None], "{text}");
+            assert_eq!(parse_with_each_decimal_mark(text), [Some(expected), None], "{text}");
             let swapped = text.replace('.', "_").replace(',', ".").replace('_', ",");
-            assert_eq!(readings(&swapped), [None, Some(expected)], "{swapped}");
+            assert_eq!(parse_with_each_decimal_mark(&swapped), [None, Some(expected)], "{swapped}");
         }
-        assert_eq!(readings("1,234"), [Some(1234.0), Some(1.234)]);
+        assert_eq!(parse_with_each_decimal_mark("1,234"), [Some(1234.0), Some(1.234)]);
     }
 
     #[test]
     fn signs_and_currencies_do_not_change_the_digits() {
         for text in ["500", "+500", "Rs. 500", "Rs.500", "500 kr.", "500,-", "500.", "5e2"] {
-            assert_eq!(readings(text), [Some(500.0); 2], "{text}");
+            assert_eq!(parse_with_each_decimal_mark(text), [Some(500.0); 2], "{text}");
         }
         for text in ["-3", "−3", "3-", "(3)", "-$3", "$-3", "-3 EUR"] {
-            assert_eq!(readings(text), [Some(-3.0); 2], "{text}");
+            assert_eq!(parse_with_each_decimal_mark(text), [Some(-3.0); 2], "{text}");
         }
     }
 
     #[test]
-    fn other_text_is_no_number() {
+    fn non_numeric_text_is_rejected() {
         let texts = "|abc|1.2.3|--1|inf|1e999|12 pieces|2.5k|5%|<5|about 5|1 2|1-2|(3|#DIV/0!";
         for text in texts.split('|') {
-            assert_eq!(readings(text), [None; 2], "{text}");
+            assert_eq!(parse_with_each_decimal_mark(text), [None; 2], "{text}");
         }
     }
 }

@@ -54,7 +54,7 @@ impl Layout {
         if is_json || head.iter().take(3).any(is_object) {
             // Collect the column names from all objects, because an exporter may omit keys with
             // empty values.
-            let (mut feed, mut keys) = (Feed::new(path)?, BTreeSet::new());
+            let (mut feed, mut keys) = (LineReader::new(path)?, BTreeSet::new());
             while let Some((_, object)) = next_object(&mut feed)? {
                 keys.extend(object.into_keys().take(KEYS_MAX - keys.len()));
             }
@@ -108,13 +108,13 @@ pub(super) struct Rows {
 }
 
 enum Source {
-    Csv { reader: Box<csv::Reader<Feed>>, delimiter: u8 },
-    Ndjson(Box<Feed>),
+    Csv { reader: Box<csv::Reader<LineReader>>, delimiter: u8 },
+    Ndjson(Box<LineReader>),
 }
 
 impl Rows {
     pub(super) fn open(path: &Path, layout: &Layout) -> Result<Rows, InputError> {
-        let mut feed = Feed::new(path)?;
+        let mut feed = LineReader::new(path)?;
         let (delimiter, lines_above_header) = match layout {
             Layout::Csv { delimiter, lines_above_header } => (*delimiter, *lines_above_header),
             Layout::Ndjson { keys } => {
@@ -179,7 +179,7 @@ impl Rows {
 
 /// A reader that passes a file to the CSV parser at most one line per `read` call, so that the
 /// parser never reads ahead.
-struct Feed {
+struct LineReader {
     path: PathBuf,
     lines: Lines<File>,
     windows_1252_line: Option<u64>,
@@ -189,9 +189,9 @@ struct Feed {
     row: Option<(u64, usize)>,
 }
 
-impl Feed {
-    fn new(path: &Path) -> Result<Feed, InputError> {
-        Ok(Feed {
+impl LineReader {
+    fn new(path: &Path) -> Result<LineReader, InputError> {
+        Ok(LineReader {
             path: path.to_owned(),
             lines: open(path)?,
             windows_1252_line: None,
@@ -204,7 +204,7 @@ impl Feed {
     fn next_line(&mut self) -> Result<Option<String>, text::Error> {
         let line = self.lines.next_line()?.map(str::to_owned);
         if self.lines.encoding() == Encoding::Windows1252 {
-            self.windows_1252_line.get_or_insert(self.lines.number());
+            self.windows_1252_line.get_or_insert(self.lines.line_number());
         }
         Ok(line)
     }
@@ -214,7 +214,7 @@ impl Feed {
     }
 }
 
-impl Read for Feed {
+impl Read for LineReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let length = self.unread.read(buffer)?;
         if length > 0 || self.is_ended {
@@ -225,7 +225,7 @@ impl Read for Feed {
         self.is_ended = line.is_none();
         let line = line.unwrap_or_else(|| END.to_owned());
         if !line.is_empty() || self.row.is_some() {
-            self.row.get_or_insert((self.lines.number(), 0)).1 += line.len() + 1;
+            self.row.get_or_insert((self.lines.line_number(), 0)).1 += line.len() + 1;
         }
         self.unread = Cursor::new(line + "\n");
         self.unread.read(buffer)
@@ -250,7 +250,9 @@ fn csv_reader<R: Read>(delimiter: u8, input: R) -> csv::Reader<R> {
 }
 
 /// The next record that is not empty, and its line.
-fn next_record(reader: &mut csv::Reader<Feed>) -> Result<Option<(u64, Vec<String>)>, InputError> {
+fn next_record(
+    reader: &mut csv::Reader<LineReader>,
+) -> Result<Option<(u64, Vec<String>)>, InputError> {
     let mut record = csv::StringRecord::new();
     while reader.read_record(&mut record).map_err(|it| io_error(&reader.get_ref().path, it))? {
         let (line, _) = reader.get_mut().row.take().unwrap_or_default();
@@ -287,12 +289,12 @@ fn normalize(text: &str) -> String {
 
 type Object = BTreeMap<String, Value>;
 
-fn next_object(feed: &mut Feed) -> Result<Option<(u64, Object)>, InputError> {
+fn next_object(feed: &mut LineReader) -> Result<Option<(u64, Object)>, InputError> {
     while let Some(text) = feed.next_line().map_err(|error| io_error(&feed.path, error))? {
         if text.trim().is_empty() {
             continue;
         }
-        let line = feed.lines.number();
+        let line = feed.lines.line_number();
         return serde_json::from_str(&text).map(|object| Some((line, object))).map_err(|error| {
             feed.error(line, format!("not a JSON object: {error}; write one object per line"))
         });

@@ -137,13 +137,13 @@ pub(super) fn time_of_day(text: &str) -> Option<Time> {
 mod tests {
     use super::*;
 
-    fn readings(text: &str, order: DateOrder) -> Vec<i64> {
+    fn parse_with_each_format(text: &str, order: DateOrder) -> Vec<i64> {
         let parsed = TimeFormat::all(Some(order)).filter_map(|format| format.parse(text));
         parsed.map(|time| time.unix_ms).collect()
     }
 
     #[test]
-    fn common_ways_to_write_a_time_are_known() {
+    fn common_timestamp_formats_are_parsed() {
         let expected = 1_291_191_960_000; // 2010-12-01 08:26:00 UTC
         for text in [
             "2010-12-01T08:26:00Z",
@@ -164,22 +164,26 @@ mod tests {
             "1291191960000",
             "40513.3513888889",
         ] {
-            assert_eq!(readings(text, DateOrder::MonthFirst), [expected], "{text}");
+            assert_eq!(parse_with_each_format(text, DateOrder::MonthFirst), [expected], "{text}");
         }
         for text in ["01.12.2010 08:26", "01.12.10 08:26:00", "1/12/2010 8:26", "01-12-2010 8:26"] {
-            assert_eq!(readings(text, DateOrder::DayFirst), [expected], "{text}");
+            assert_eq!(parse_with_each_format(text, DateOrder::DayFirst), [expected], "{text}");
         }
         for text in ["2010-12-01", "20101201", "01-Dec-10", "40513", "2010-12-01 12:00 AM"] {
-            assert_eq!(readings(text, DateOrder::DayFirst), [1_291_161_600_000], "{text}");
+            assert_eq!(
+                parse_with_each_format(text, DateOrder::DayFirst),
+                [1_291_161_600_000],
+                "{text}"
+            );
         }
     }
 
     #[test]
-    fn other_text_is_no_time() {
+    fn invalid_timestamps_are_rejected() {
         let texts =
             "yesterday|2010-13-01 08:26|12|2010111|08:26|2010-12-01 25:00|2010-12-01 8:26 EST";
         for text in texts.split('|') {
-            assert_eq!(readings(text, DateOrder::DayFirst), [0; 0], "{text}");
+            assert_eq!(parse_with_each_format(text, DateOrder::DayFirst), [0; 0], "{text}");
         }
     }
 }

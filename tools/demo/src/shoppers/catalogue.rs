@@ -209,22 +209,21 @@ impl Catalogue {
         Catalogue { products, popularity, by_rank, by_price }
     }
 
-    /// Samples a product by popularity.
-    pub(super) fn popular(&self, random: &mut StdRng) -> usize {
+    pub(super) fn sample_by_popularity(&self, random: &mut StdRng) -> usize {
         self.by_rank[self.popularity.sample(random)]
     }
 
     /// Samples a product by popularity, preferring `category`. Falls back to any category after a
     /// few attempts.
-    pub(super) fn popular_in(&self, category: &str, random: &mut StdRng) -> usize {
+    pub(super) fn sample_in_category(&self, category: &str, random: &mut StdRng) -> usize {
         (0..8)
-            .map(|_| self.popular(random))
+            .map(|_| self.sample_by_popularity(random))
             .find(|product| self.products[*product].category == category)
-            .unwrap_or_else(|| self.popular(random))
+            .unwrap_or_else(|| self.sample_by_popularity(random))
     }
 
     /// The index of the product whose price is closest to `price`.
-    pub(super) fn priced_about(&self, price: f64) -> usize {
+    pub(super) fn closest_by_price(&self, price: f64) -> usize {
         let at = self.by_price.partition_point(|product| self.products[*product].price < price);
         let candidates = [at.saturating_sub(1), at.min(self.by_price.len() - 1)];
         let distance = |place: usize| (self.products[self.by_price[place]].price - price).abs();
@@ -233,7 +232,7 @@ impl Catalogue {
     }
 
     /// One of the cheapest products.
-    pub(super) fn cheap(&self, random: &mut StdRng) -> usize {
+    pub(super) fn sample_cheap(&self, random: &mut StdRng) -> usize {
         self.by_price[random.random_range(0..12)]
     }
 }

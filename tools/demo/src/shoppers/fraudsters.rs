@@ -7,7 +7,10 @@ use serde::Serialize;
 
 use crate::event::{Action, Event, Item};
 
-use super::{COUNTRIES, HOUR_MS, MINUTE_MS, SECOND_MS, Shoppers, amount_of, device, exponential};
+use super::{
+    COUNTRIES, HOUR_MS, MINUTE_MS, SECOND_MS, ShopperGenerator, amount_of, random_device,
+    sample_exponential,
+};
 
 /// The share of all purchases that are fraud.
 pub const FRAUD_SHARE: f64 = 0.04;
@@ -37,7 +40,7 @@ impl Pattern {
 
 /// The parameters of one fraud incident: the timing and amounts of its purchases, and the
 /// probabilities that it uses a new device or country.
-struct Theft {
+struct FraudIncident {
     first_ms: i64,
     purchases: usize,
     pause_ms: f64,
@@ -50,13 +53,13 @@ struct Theft {
 
 /// Schedules the purchases of a new fraud incident if the share of fraudulent purchases has fallen
 /// below `FRAUD_SHARE`.
-pub(super) fn strike(shop: &mut Shoppers, now_ms: i64) {
+pub(super) fn schedule_fraud_if_due(shop: &mut ShopperGenerator, now_ms: i64) {
     let counts = shop.counts;
     let due = (counts.transactions as f64 * FRAUD_SHARE) as u64;
     if counts.transactions < HONEST_TRANSACTIONS_MIN || counts.frauds >= due {
         return;
     }
-    let victim = victim(shop);
+    let victim = pick_victim(shop);
     // Pick the fraud pattern with the fewest purchases so far. A random choice would give uneven
     // shares, because the patterns generate different numbers of purchases.
     let start = shop.random.random_range(0..Pattern::ALL.len());
@@ -65,13 +68,13 @@ pub(super) fn strike(shop: &mut Shoppers, now_ms: i64) {
         .min_by_key(|place| shop.stolen[*place])
         .expect("there are patterns");
     let pattern = Pattern::ALL[place];
-    let theft = theft(pattern, now_ms, &mut shop.random);
+    let theft = random_incident(pattern, now_ms, &mut shop.random);
     shop.stolen[place] += theft.purchases as u64;
-    commit(shop, victim, pattern, theft);
+    schedule_fraud_purchases(shop, victim, pattern, theft);
 }
 
 /// Picks a random customer to defraud, preferring one with at least three purchases.
-fn victim(shop: &mut Shoppers) -> usize {
+fn pick_victim(shop: &mut ShopperGenerator) -> usize {
     let count = shop.customers.len();
     let mut victim = shop.random.random_range(0..count);
     for _ in 0..5 {
@@ -83,10 +86,10 @@ fn victim(shop: &mut Shoppers) -> usize {
     victim
 }
 
-fn theft(pattern: Pattern, now_ms: i64, random: &mut StdRng) -> Theft {
+fn random_incident(pattern: Pattern, now_ms: i64, random: &mut StdRng) -> FraudIncident {
     let soon_ms = now_ms + random.random_range(0..2 * HOUR_MS);
     match pattern {
-        Pattern::CardTesting => Theft {
+        Pattern::CardTesting => FraudIncident {
             first_ms: soon_ms,
             purchases: random.random_range(5..12),
             pause_ms: 25.0 * SECOND_MS as f64,
@@ -94,7 +97,7 @@ fn theft(pattern: Pattern, now_ms: i64, random: &mut StdRng) -> Theft {
             new_device: 0.6,
             new_country: 0.35,
         },
-        Pattern::AccountTakeover => Theft {
+        Pattern::AccountTakeover => FraudIncident {
             first_ms: soon_ms,
             purchases: random.random_range(1..3),
             pause_ms: 8.0 * MINUTE_MS as f64,
@@ -102,7 +105,7 @@ fn theft(pattern: Pattern, now_ms: i64, random: &mut StdRng) -> Theft {
             new_device: 0.85,
             new_country: 0.55,
         },
-        Pattern::Velocity => Theft {
+        Pattern::Velocity => FraudIncident {
             first_ms: soon_ms,
             purchases: random.random_range(4..8),
             pause_ms: 1.5 * MINUTE_MS as f64,
@@ -112,7 +115,7 @@ fn theft(pattern: Pattern, now_ms: i64, random: &mut StdRng) -> Theft {
         },
         Pattern::Night => {
             let midnight_ms = now_ms - now_ms % (24 * HOUR_MS) + 24 * HOUR_MS;
-            Theft {
+            FraudIncident {
                 first_ms: midnight_ms + HOUR_MS + random.random_range(0..3 * HOUR_MS),
                 purchases: random.random_range(1..4),
                 pause_ms: 15.0 * MINUTE_MS as f64,
@@ -124,12 +127,17 @@ fn theft(pattern: Pattern, now_ms: i64, random: &mut StdRng) -> Theft {
     }
 }
 
-fn commit(shop: &mut Shoppers, victim: usize, pattern: Pattern, theft: Theft) {
+fn schedule_fraud_purchases(
+    shop: &mut ShopperGenerator,
+    victim: usize,
+    pattern: Pattern,
+    theft: FraudIncident,
+) {
     let random = &mut shop.random;
     let customer = &shop.customers[victim];
     let known = customer.devices.len();
     let device = if random.random_bool(theft.new_device) {
-        device(random)
+        random_device(random)
     } else {
         customer.devices[random.random_range(0..known)].clone()
     };
@@ -142,10 +150,10 @@ fn commit(shop: &mut Shoppers, victim: usize, pattern: Pattern, theft: Theft) {
     let mut time_ms = theft.first_ms;
     for _ in 0..theft.purchases {
         let item = match theft.amount_factor {
-            None => item(shop, None),
+            None => pick_item(shop, None),
             Some((low, high)) => {
                 let factor = low * (high / low).powf(shop.random.random::<f64>());
-                item(shop, Some(mean_amount * factor))
+                pick_item(shop, Some(mean_amount * factor))
             }
         };
         let items = vec![item];
@@ -159,17 +167,17 @@ fn commit(shop: &mut Shoppers, victim: usize, pattern: Pattern, theft: Theft) {
             action: Action::Transaction { items, amount },
         };
         shop.next_session += 1;
-        shop.plan(event, Some(pattern));
-        let pause_ms = theft.pause_ms * (0.3 + 0.7 * exponential(&mut shop.random));
+        shop.schedule_event(event, Some(pattern));
+        let pause_ms = theft.pause_ms * (0.3 + 0.7 * sample_exponential(&mut shop.random));
         time_ms += SECOND_MS + pause_ms as i64;
     }
 }
 
 /// Picks an item that costs about `amount`, or a cheap one for `None`.
-fn item(shop: &mut Shoppers, amount: Option<f64>) -> Item {
+fn pick_item(shop: &mut ShopperGenerator, amount: Option<f64>) -> Item {
     let number = match amount {
-        None => shop.catalogue.cheap(&mut shop.random),
-        Some(amount) => shop.catalogue.priced_about(amount),
+        None => shop.catalogue.sample_cheap(&mut shop.random),
+        Some(amount) => shop.catalogue.closest_by_price(amount),
     };
     let product = &shop.catalogue.products[number];
     let quantity = amount.map_or(1.0, |amount| (amount / product.price).round().clamp(1.0, 5.0));

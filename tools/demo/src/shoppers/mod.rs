@@ -67,21 +67,21 @@ struct Customer {
 
 /// A scheduled event with its fraud label.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Planned {
+pub struct LabelledEvent {
     pub event: Event,
     /// The fraud that this purchase is part of, if it is one.
     pub label: Option<Pattern>,
 }
 
 /// An endless, reproducible sequence of events in the order of their times.
-pub struct Shoppers {
+pub struct ShopperGenerator {
     random: StdRng,
     catalogue: Catalogue,
     customers: Vec<Customer>,
     activity: Zipf,
     next_visit_ms: i64,
     next_session: u64,
-    upcoming: BinaryHeap<Reverse<Upcoming>>,
+    upcoming: BinaryHeap<Reverse<ScheduledEvent>>,
     planned: u64,
     counts: Counts,
     /// The number of fraudulent purchases generated for each fraud pattern.
@@ -99,41 +99,41 @@ pub struct Counts {
     pub abandoned_carts: u64,
 }
 
-struct Upcoming {
+struct ScheduledEvent {
     time_ms: i64,
     order: u64,
-    planned: Planned,
+    planned: LabelledEvent,
 }
 
-impl PartialEq for Upcoming {
-    fn eq(&self, other: &Upcoming) -> bool {
+impl PartialEq for ScheduledEvent {
+    fn eq(&self, other: &ScheduledEvent) -> bool {
         self.order == other.order
     }
 }
 
-impl Eq for Upcoming {}
+impl Eq for ScheduledEvent {}
 
-impl PartialOrd for Upcoming {
-    fn partial_cmp(&self, other: &Upcoming) -> Option<std::cmp::Ordering> {
+impl PartialOrd for ScheduledEvent {
+    fn partial_cmp(&self, other: &ScheduledEvent) -> Option<std::cmp::Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl Ord for Upcoming {
-    fn cmp(&self, other: &Upcoming) -> std::cmp::Ordering {
+impl Ord for ScheduledEvent {
+    fn cmp(&self, other: &ScheduledEvent) -> std::cmp::Ordering {
         (self.time_ms, self.order).cmp(&(other.time_ms, other.order))
     }
 }
 
-impl Shoppers {
+impl ShopperGenerator {
     /// Creates a shopper generator with enough customers for about `expected_events` events, at
     /// several purchases each.
-    pub fn new(seed: u64, expected_events: u64) -> Shoppers {
+    pub fn new(seed: u64, expected_events: u64) -> ShopperGenerator {
         let mut random = StdRng::seed_from_u64(seed);
         let catalogue = Catalogue::new(&mut random);
         let count = (expected_events / 400).clamp(60, 20_000) as usize;
         let customers = (1..=count).map(|number| Customer::new(number, &mut random)).collect();
-        Shoppers {
+        ShopperGenerator {
             random,
             catalogue,
             customers,
@@ -153,25 +153,25 @@ impl Shoppers {
         self.counts
     }
 
-    fn plan(&mut self, event: Event, label: Option<Pattern>) {
+    fn schedule_event(&mut self, event: Event, label: Option<Pattern>) {
         if let Action::Transaction { .. } = event.action {
             self.counts.transactions += 1;
             self.counts.frauds += u64::from(label.is_some());
         }
         self.planned += 1;
-        self.upcoming.push(Reverse(Upcoming {
+        self.upcoming.push(Reverse(ScheduledEvent {
             time_ms: event.time_ms,
             order: self.planned,
-            planned: Planned { event, label },
+            planned: LabelledEvent { event, label },
         }));
     }
 
     /// Starts a visit and schedules all of its events.
-    fn visit(&mut self) {
+    fn schedule_next_visit(&mut self) {
         let time_ms = self.next_visit_ms;
         let hour = (time_ms / HOUR_MS % 24) as usize;
         let visits_per_ms = self.customers.len() as f64 * VISITS_PER_DAY / (24 * HOUR_MS) as f64;
-        let pause_ms = exponential(&mut self.random) / (visits_per_ms * HOURS[hour]);
+        let pause_ms = sample_exponential(&mut self.random) / (visits_per_ms * HOURS[hour]);
         self.next_visit_ms += pause_ms.max(1.0) as i64;
 
         let mut customer = self.activity.sample(&mut self.random);
@@ -182,25 +182,25 @@ impl Shoppers {
                 customer = self.activity.sample(&mut self.random);
             }
         }
-        let bought_ms = self.browse(customer, time_ms);
+        let bought_ms = self.generate_session(customer, time_ms);
         if let Some(bought_ms) = bought_ms
             && self.random.random_bool(0.04)
         {
             // Schedule a second visit by this customer a few minutes after the purchase.
             let again_ms = bought_ms + self.random.random_range(2..10) * MINUTE_MS;
-            self.browse(customer, again_ms);
+            self.generate_session(customer, again_ms);
         }
-        fraudsters::strike(self, time_ms);
+        fraudsters::schedule_fraud_if_due(self, time_ms);
     }
 
     /// Generates one session. Returns the time of its purchase, if any.
-    fn browse(&mut self, customer: usize, start_ms: i64) -> Option<i64> {
+    fn generate_session(&mut self, customer: usize, start_ms: i64) -> Option<i64> {
         let session = self.next_session;
         self.next_session += 1;
-        let (country, device) = self.whereabouts(customer);
+        let (country, device) = self.pick_country_and_device(customer);
         let mut time_ms = start_ms;
         let mut cart: Vec<Item> = Vec::new();
-        let clicks = 1 + (exponential(&mut self.random) * 7.0) as usize;
+        let clicks = 1 + (sample_exponential(&mut self.random) * 7.0) as usize;
         let visitor = &self.customers[customer];
         let base = Event {
             time_ms,
@@ -213,22 +213,22 @@ impl Shoppers {
         let (category, generosity) = (visitor.category, visitor.generosity);
         let mut wanted: Option<usize> = None;
         for _ in 0..clicks.min(40) {
-            time_ms += SECOND_MS + (exponential(&mut self.random) * 25_000.0) as i64;
+            time_ms += SECOND_MS + (sample_exponential(&mut self.random) * 25_000.0) as i64;
             let follows = wanted.take();
-            let product = follows.unwrap_or_else(|| self.look(category));
+            let product = follows.unwrap_or_else(|| self.pick_product(category));
             let chosen = self.catalogue.products[product].clone();
             let click = Action::Click { product: chosen.name.to_owned() };
-            self.plan(Event { time_ms, action: click, ..base.clone() }, None);
+            self.schedule_event(Event { time_ms, action: click, ..base.clone() }, None);
             // Expensive products are added to the cart less often, especially by low spenders.
             let reach = (600.0 * generosity / chosen.price).min(1.0);
             let temptation = if follows.is_some() { 0.65 } else { 0.05 + 0.17 * reach };
             if self.random.random_bool(temptation) && cart.len() < 10 {
-                time_ms += SECOND_MS + (exponential(&mut self.random) * 8_000.0) as i64;
-                let quantity = self.quantity(chosen.price);
+                time_ms += SECOND_MS + (sample_exponential(&mut self.random) * 8_000.0) as i64;
+                let quantity = self.sample_quantity(chosen.price);
                 let item = Item { product: chosen.name.to_owned(), quantity, price: chosen.price };
                 cart.push(item.clone());
                 let addition = Action::CartAddition { item };
-                self.plan(Event { time_ms, action: addition, ..base.clone() }, None);
+                self.schedule_event(Event { time_ms, action: addition, ..base.clone() }, None);
                 let companion = self.random.random_range(0..chosen.companions.len());
                 wanted = Some(chosen.companions[companion]);
             }
@@ -240,24 +240,24 @@ impl Shoppers {
             self.counts.abandoned_carts += 1;
             return None;
         }
-        time_ms += 10 * SECOND_MS + (exponential(&mut self.random) * 60_000.0) as i64;
+        time_ms += 10 * SECOND_MS + (sample_exponential(&mut self.random) * 60_000.0) as i64;
         let amount = amount_of(&cart);
-        self.customers[customer].paid(amount);
+        self.customers[customer].record_purchase(amount);
         let purchase = Action::Transaction { items: cart, amount };
-        self.plan(Event { time_ms, action: purchase, ..base }, None);
+        self.schedule_event(Event { time_ms, action: purchase, ..base }, None);
         Some(time_ms)
     }
 
-    fn look(&mut self, category: &str) -> usize {
+    fn pick_product(&mut self, category: &str) -> usize {
         if self.random.random_bool(0.45) {
-            self.catalogue.popular_in(category, &mut self.random)
+            self.catalogue.sample_in_category(category, &mut self.random)
         } else {
-            self.catalogue.popular(&mut self.random)
+            self.catalogue.sample_by_popularity(&mut self.random)
         }
     }
 
-    /// Samples a quantity. Only cheap products are bought in multiples.
-    fn quantity(&mut self, price: f64) -> f64 {
+    /// Only cheap products are bought in multiples.
+    fn sample_quantity(&mut self, price: f64) -> f64 {
         if price > SEVERAL_BELOW {
             return 1.0;
         }
@@ -268,8 +268,8 @@ impl Shoppers {
         }
     }
 
-    /// Picks the country and device of a visit. Customers occasionally travel or use a new device.
-    fn whereabouts(&mut self, customer: usize) -> (&'static str, String) {
+    /// Customers occasionally travel or use a new device.
+    fn pick_country_and_device(&mut self, customer: usize) -> (&'static str, String) {
         let customer = &mut self.customers[customer];
         let country = if self.random.random_bool(0.03) {
             COUNTRIES[self.random.random_range(0..COUNTRIES.len())].0
@@ -277,7 +277,7 @@ impl Shoppers {
             customer.country
         };
         if self.random.random_bool(0.015) {
-            customer.devices.push(device(&mut self.random));
+            customer.devices.push(random_device(&mut self.random));
         }
         // Usually pick the customer's newest device.
         let newest = customer.devices.len() - 1;
@@ -290,12 +290,12 @@ impl Shoppers {
     }
 }
 
-impl Iterator for Shoppers {
-    type Item = Planned;
+impl Iterator for ShopperGenerator {
+    type Item = LabelledEvent;
 
-    fn next(&mut self) -> Option<Planned> {
+    fn next(&mut self) -> Option<LabelledEvent> {
         while self.upcoming.peek().is_none_or(|next| next.0.time_ms >= self.next_visit_ms) {
-            self.visit();
+            self.schedule_next_visit();
         }
         self.upcoming.pop().map(|next| next.0.planned)
     }
@@ -316,16 +316,16 @@ impl Customer {
         Customer {
             id: format!("customer-{number:05}"),
             country,
-            devices: (0..random.random_range(1..3)).map(|_| device(random)).collect(),
+            devices: (0..random.random_range(1..3)).map(|_| random_device(random)).collect(),
             category: categories[random.random_range(0..categories.len())],
-            generosity: (normal(random) * 0.7).exp(),
+            generosity: (sample_normal(random) * 0.7).exp(),
             sleeps_at_night: random.random_bool(0.85),
             purchases: 0,
             mean_amount: 150.0,
         }
     }
 
-    fn paid(&mut self, amount: f64) {
+    fn record_purchase(&mut self, amount: f64) {
         self.purchases += 1;
         self.mean_amount += (amount - self.mean_amount) / f64::from(self.purchases);
     }
@@ -336,7 +336,7 @@ fn amount_of(items: &[Item]) -> f64 {
     (sum * 100.0).round() / 100.0
 }
 
-fn device(random: &mut StdRng) -> String {
+fn random_device(random: &mut StdRng) -> String {
     let kinds = ["android", "iphone", "windows", "mac", "linux"];
     format!(
         "{}-{:06x}",
@@ -346,12 +346,12 @@ fn device(random: &mut StdRng) -> String {
 }
 
 /// Samples the exponential distribution with mean 1.
-fn exponential(random: &mut StdRng) -> f64 {
+fn sample_exponential(random: &mut StdRng) -> f64 {
     -(1.0 - random.random::<f64>()).ln()
 }
 
 /// Samples the standard normal distribution, with the Box-Muller transform.
-fn normal(random: &mut StdRng) -> f64 {
-    let radius = (2.0 * exponential(random)).sqrt();
+fn sample_normal(random: &mut StdRng) -> f64 {
+    let radius = (2.0 * sample_exponential(random)).sqrt();
     radius * (std::f64::consts::TAU * random.random::<f64>()).cos()
 }

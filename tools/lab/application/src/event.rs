@@ -76,7 +76,7 @@ pub enum Event {
     /// The application sent its first request on a new connection.
     Connect { connection: u64, client_id: String },
     /// A produced batch, recorded when its outcome became known.
-    Produce(Produce),
+    Produce(ProducedBatch),
     /// The application fetched the records at offsets `from..to` of a partition.
     Fetch { partition: Partition, from: i64, to: i64, read_committed: bool },
     /// The application looked up a partition's latest offset with ListOffsets.
@@ -105,7 +105,7 @@ pub enum Event {
 
 /// One attempt to produce a batch.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Produce {
+pub struct ProducedBatch {
     pub connection: u64,
     pub broker: i32,
     pub sent_us: u64,
@@ -129,34 +129,34 @@ pub struct Log {
     pub end: i64,
     pub compacted: bool,
     /// The partition's records in offset order, without transaction markers.
-    pub records: Vec<Stored>,
+    pub records: Vec<StoredRecord>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Stored {
+pub struct StoredRecord {
     pub offset: i64,
     pub digest: Digest,
     pub key: Digest,
-    pub state: State,
+    pub state: TransactionState,
 }
 
-/// The state of a record's transaction. A non-transactional record counts as committed.
+/// A non-transactional record counts as committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum State {
+pub enum TransactionState {
     Committed,
     Aborted,
     Open,
 }
 
 impl Log {
-    pub(crate) fn at(&self, offset: i64) -> Option<&Stored> {
+    pub(crate) fn record_at(&self, offset: i64) -> Option<&StoredRecord> {
         let index = self.records.binary_search_by_key(&offset, |it| it.offset);
         Some(&self.records[index.ok()?])
     }
 
-    pub(crate) fn committed(&self) -> impl Iterator<Item = &Stored> {
-        self.records.iter().filter(|it| it.state == State::Committed)
+    pub(crate) fn committed(&self) -> impl Iterator<Item = &StoredRecord> {
+        self.records.iter().filter(|it| it.state == TransactionState::Committed)
     }
 }
 

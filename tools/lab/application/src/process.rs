@@ -69,7 +69,7 @@ impl Process {
     }
 
     fn signal(&mut self, signal: Signal) {
-        self.find_groups();
+        self.refresh_process_groups();
         for group in self.groups.iter().filter_map(|it| Pid::from_raw(*it)) {
             // Ignore the error, which only means that every process of the group has exited.
             let _ = kill_process_group(group, signal);
@@ -78,7 +78,7 @@ impl Process {
 
     /// Updates the process groups to signal: adds those that descendants have created, and drops
     /// those that have exited.
-    fn find_groups(&mut self) {
+    fn refresh_process_groups(&mut self) {
         self.groups
             .retain(|it| Pid::from_raw(*it).is_some_and(|it| test_kill_process_group(it).is_ok()));
         let all = procfs::process::all_processes().into_iter().flatten();

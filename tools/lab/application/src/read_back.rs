@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use crate::Recording;
 use crate::event::{
-    Event, Log, MESSAGE_BYTES_MAX, Partition, State, Stored, digest, record_digest,
+    Event, Log, MESSAGE_BYTES_MAX, Partition, StoredRecord, TransactionState, digest, record_digest,
 };
 use crate::recording::HISTORY_BYTES_MAX;
 
@@ -34,7 +34,7 @@ pub enum ReadBackError {
     TooLarge,
 }
 
-fn failed(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> ReadBackError {
+fn request_error(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> ReadBackError {
     ReadBackError::Request(error.into())
 }
 
@@ -55,23 +55,24 @@ pub async fn read_back(bootstrap: &Bootstrap, recording: &Recording) -> Result<(
 }
 
 async fn read_all(bootstrap: &Bootstrap, recording: &Recording) -> Result<(), ReadBackError> {
-    let mut client = Client::connect(bootstrap).await.map_err(failed)?;
-    let mut metadata = client.metadata(None).await.map_err(failed)?;
+    let mut client = Client::connect(bootstrap).await.map_err(request_error)?;
+    let mut metadata = client.metadata(None).await.map_err(request_error)?;
     metadata.topics.retain(|topic| !topic.is_internal);
     for broker in &metadata.brokers {
         let listed = client.call_broker(broker.node_id, &ListGroupsRequest::default()).await;
-        for group in listed.map_err(failed)?.groups.iter().map(|it| &*it.group_id) {
-            if !recording.progress(|it| it.groups.contains(group)) {
+        for group in listed.map_err(request_error)?.groups.iter().map(|it| &*it.group_id) {
+            if !recording.with_progress(|it| it.groups.contains(group)) {
                 recording.mark_incomplete(format!("the group {group:?} bypassed the proxy"));
             }
         }
     }
-    let starts = client.offsets(&metadata, EARLIEST).await.map_err(failed)?;
-    let ends = client.offsets(&metadata, LATEST).await.map_err(failed)?;
-    let (mut logs, mut room) = (Vec::new(), HISTORY_BYTES_MAX / size_of::<Stored>());
+    let starts = client.offsets(&metadata, EARLIEST).await.map_err(request_error)?;
+    let ends = client.offsets(&metadata, LATEST).await.map_err(request_error)?;
+    let (mut logs, mut room) = (Vec::new(), HISTORY_BYTES_MAX / size_of::<StoredRecord>());
     for topic in &metadata.topics {
         let name = topic.name.as_deref().unwrap_or_default();
-        let configs = client.describe_configs(&Resource::topic(name)).await.map_err(failed)?;
+        let configs =
+            client.describe_configs(&Resource::topic(name)).await.map_err(request_error)?;
         let policy = configs.iter().find(|it| &*it.name == "cleanup.policy");
         let compacted =
             policy.and_then(|it| it.value.as_ref()).is_some_and(|it| it.contains("compact"));
@@ -85,7 +86,7 @@ async fn read_all(bootstrap: &Bootstrap, recording: &Recording) -> Result<(), Re
             let log = Log { partition, start: start?, end: end?, compacted, records: Vec::new() };
             room =
                 room.checked_sub((log.end - log.start) as usize).ok_or(ReadBackError::TooLarge)?;
-            let mut reader = Reader { position: log.start, log, open: BTreeMap::new() };
+            let mut reader = PartitionReader { position: log.start, log, open: BTreeMap::new() };
             while reader.position < reader.log.end {
                 reader.fetch(&mut client, found.leader_id, topic.topic_id).await?;
             }
@@ -98,7 +99,7 @@ async fn read_all(bootstrap: &Bootstrap, recording: &Recording) -> Result<(), Re
 
 /// Reads one partition with `read_uncommitted`, so that an open transaction does not hide later
 /// records.
-struct Reader {
+struct PartitionReader {
     log: Log,
     position: i64,
     /// For each producer ID with an open transaction, the indexes of that transaction's records in
@@ -106,7 +107,7 @@ struct Reader {
     open: BTreeMap<i64, Vec<usize>>,
 }
 
-impl Reader {
+impl PartitionReader {
     async fn fetch(
         &mut self,
         client: &mut Client,
@@ -123,7 +124,7 @@ impl Reader {
         let topics =
             vec![FetchTopic { topic: topic.as_str().into(), topic_id, partitions: vec![wanted] }];
         let request = FetchRequest { topics, ..Default::default() };
-        let response = client.call_broker(leader, &request).await.map_err(failed)?;
+        let response = client.call_broker(leader, &request).await.map_err(request_error)?;
         let mut error = ErrorCode::OffsetNotAvailable;
         for data in response.responses.iter().flat_map(|it| &it.partitions) {
             match (data.error_code, &data.records) {
@@ -144,8 +145,8 @@ impl Reader {
             self.position = header.next_offset();
             if header.is_control() {
                 let state = match ControlRecord::of_batch(&batch) {
-                    Some(ControlRecord::Commit { .. }) => State::Committed,
-                    Some(ControlRecord::Abort { .. }) => State::Aborted,
+                    Some(ControlRecord::Commit { .. }) => TransactionState::Committed,
+                    Some(ControlRecord::Abort { .. }) => TransactionState::Aborted,
                     _ => continue,
                 };
                 for index in self.open.remove(&header.producer_id).unwrap_or_default() {
@@ -154,13 +155,13 @@ impl Reader {
                 continue;
             }
             for record in RecordIter::new(&batch, MESSAGE_BYTES_MAX)? {
-                let (record, mut state) = (record?, State::Committed);
+                let (record, mut state) = (record?, TransactionState::Committed);
                 if header.is_transactional() {
-                    state = State::Open;
+                    state = TransactionState::Open;
                     self.open.entry(header.producer_id).or_default().push(self.log.records.len());
                 }
                 let (offset, key) = (record.offset, digest(&record.key));
-                self.log.records.push(Stored {
+                self.log.records.push(StoredRecord {
                     offset,
                     digest: record_digest(&record),
                     key,

@@ -171,7 +171,7 @@ impl Recording {
         }
     }
 
-    pub fn progress<T>(&self, access: impl FnOnce(&mut Progress) -> T) -> T {
+    pub fn with_progress<T>(&self, access: impl FnOnce(&mut Progress) -> T) -> T {
         access(&mut self.lock().progress)
     }
 
@@ -198,9 +198,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_are_unfinished_until_they_are_committed_and_consumed() {
+    fn progress_tracks_records_until_they_are_committed_and_consumed() {
         let (mut progress, partition) = (Progress::default(), Partition("out".into(), 0));
-        let batch = crate::event::Produce {
+        let batch = crate::event::ProducedBatch {
             partition: partition.clone(),
             producer: Some((7, 0, 0)),
             transactional: true,
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_history_drops_events_and_says_so() {
+    fn a_full_history_drops_events_and_is_marked_incomplete() {
         let recording = Recording::start();
         recording.record(Event::Stop);
         recording.lock().size_bytes = HISTORY_BYTES_MAX;

@@ -2,13 +2,13 @@
 
 use recorder::Event;
 
-use crate::control::{Commit, add_downtime, add_election};
+use crate::control::{MetadataCommit, add_downtime, add_election};
 use crate::path::{Builder, Outage, Path, Phase};
-use crate::recording::{CLOCK_ERROR_US, Recorded, of_server};
+use crate::recording::{CLOCK_ERROR_US, RecordedEvent, server_events_until};
 
 /// Explains an interval in which no admin request succeeded. `events` is in chronological order.
-pub fn of_admin_requests(events: &[Recorded], outage: Outage) -> Path {
-    let (events, mut path) = (outage.select(events), Builder::new(outage));
+pub fn explain_admin_outage(events: &[RecordedEvent], outage: Outage) -> Path {
+    let (events, mut path) = (outage.select_events(events), Builder::new(outage));
     let completed = events.iter().filter_map(|it| match it.event {
         Event::RequestForwarded { position, took_us } => Some((it, position, took_us)),
         _ => None,
@@ -17,29 +17,30 @@ pub fn of_admin_requests(events: &[Recorded], outage: Outage) -> Path {
     // that they may have occurred before the outage.
     let mut completed = completed.filter(|(it, ..)| outage.from_us + CLOCK_ERROR_US < it.at_us);
     let Some((response, position, took_us)) = completed.next() else { return path.finish() };
-    let commit = events.iter().filter_map(Commit::of).find(|it| it.position == position);
+    let commit =
+        events.iter().filter_map(MetadataCommit::from_event).find(|it| it.position == position);
     let mut was_unavailable = add_election(&mut path, events, position.epoch, response.at_us);
-    if let Some(Commit { recorded, .. }) = commit {
+    if let Some(MetadataCommit { recorded, .. }) = commit {
         was_unavailable |= add_downtime(&mut path, events, recorded.server, recorded.at_us);
     }
-    let mut own = of_server(events, response.server, response.at_us);
+    let mut own = server_events_until(events, response.server, response.at_us);
     if let Some(connected) = own.rfind(|it| it.event == Event::ControllerConnected) {
         let phase = if was_unavailable { Phase::Publish } else { Phase::Unexplained };
-        path.until(
+        path.extend_to_event(
             phase,
             connected,
             &["broker.heartbeat.interval.ms"][..usize::from(was_unavailable)],
         );
     }
-    path.skip_unrelated();
+    path.start_at_stall_if_empty();
     // Attribute the time before the successful request to the client only if the controller was
     // unavailable. Otherwise the server events do not show why earlier requests failed.
     let phase = if was_unavailable { Phase::Client } else { Phase::Unexplained };
     let received = "received the request that succeeded";
-    path.step(phase, response.at_us.saturating_sub(took_us), &response.server, &received, &[]);
+    path.add_step(phase, response.at_us.saturating_sub(took_us), &response.server, &received, &[]);
     if let Some(commit) = commit {
-        commit.add_to(&mut path, events);
-        path.until(Phase::Publish, response, &[]);
+        commit.add_to_path(&mut path, events);
+        path.extend_to_event(Phase::Publish, response, &[]);
     }
     path.finish()
 }

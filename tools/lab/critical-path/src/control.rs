@@ -4,13 +4,13 @@
 use recorder::{Cause, ControllerFailure, Epoch, Event, Position};
 
 use crate::path::{Builder, Phase};
-use crate::recording::{Recorded, Server, between, of_server};
+use crate::recording::{RecordedEvent, Server, events_between, server_events_until};
 
 pub(crate) const ZOOKEEPER_SESSION: &str = "zookeeper.session.timeout.ms";
 
 /// A controller's commit of a batch of metadata records.
-pub(crate) struct Commit<'a> {
-    pub recorded: &'a Recorded,
+pub(crate) struct MetadataCommit<'a> {
+    pub recorded: &'a RecordedEvent,
     pub position: Position,
     pub causes: &'a [Cause],
     /// When the controller began to generate the batch's metadata records.
@@ -18,8 +18,8 @@ pub(crate) struct Commit<'a> {
     pub decided_us: u64,
 }
 
-impl<'a> Commit<'a> {
-    pub(crate) fn of(recorded: &'a Recorded) -> Option<Self> {
+impl<'a> MetadataCommit<'a> {
+    pub(crate) fn from_event(recorded: &'a RecordedEvent) -> Option<Self> {
         let Event::Committed { position, causes, decide_us, commit_us, .. } = &recorded.event
         else {
             return None;
@@ -31,16 +31,18 @@ impl<'a> Commit<'a> {
 
     /// Extends an outage's critical path with the controller's work on this batch: queueing,
     /// generating the metadata records and committing them.
-    pub(crate) fn add_to(&self, path: &mut Builder, events: &[Recorded]) {
+    pub(crate) fn add_to_path(&self, path: &mut Builder, events: &[RecordedEvent]) {
         // Add the wait for the previous metadata batch: the controller commits one at a time.
-        let earlier = of_server(events, self.recorded.server, self.began_us);
-        let earlier = earlier.filter_map(Commit::of).rfind(|it| it.position < self.position);
-        if let Some(earlier) = earlier.filter(|it| path.is_during(it.began_us, it.recorded.at_us)) {
-            path.until(Phase::Commit, earlier.recorded, &[]);
+        let earlier = server_events_until(events, self.recorded.server, self.began_us);
+        let earlier =
+            earlier.filter_map(MetadataCommit::from_event).rfind(|it| it.position < self.position);
+        if let Some(earlier) = earlier.filter(|it| path.ends_within(it.began_us, it.recorded.at_us))
+        {
+            path.extend_to_event(Phase::Commit, earlier.recorded, &[]);
         }
         let decided = format!("decided the records for metadata offset {}", self.position.offset);
-        path.step(Phase::Decide, self.decided_us, &self.recorded.server, &decided, &[]);
-        path.until(Phase::Commit, self.recorded, &[]);
+        path.add_step(Phase::Decide, self.decided_us, &self.recorded.server, &decided, &[]);
+        path.extend_to_event(Phase::Commit, self.recorded, &[]);
     }
 }
 
@@ -48,17 +50,17 @@ impl<'a> Commit<'a> {
 /// election was recorded up to `to_us`.
 pub(crate) fn add_election(
     path: &mut Builder,
-    events: &[Recorded],
+    events: &[RecordedEvent],
     epoch: Epoch,
     to_us: u64,
 ) -> bool {
-    let events = between(events, 0, to_us);
+    let events = events_between(events, 0, to_us);
     let Some(elected) = events.iter().rfind(|it| it.event == Event::Elected { epoch }) else {
         return false;
     };
-    let (winner, before) = (elected.server, between(events, 0, elected.at_us));
+    let (winner, before) = (elected.server, events_between(events, 0, elected.at_us));
     let is_voter = |server| {
-        of_server(before, server, u64::MAX).any(|it| {
+        server_events_until(before, server, u64::MAX).any(|it| {
             matches!(it.event, Event::Voted { term, pre_vote: false, granted: true, .. } if term == epoch.term)
         })
     };
@@ -69,39 +71,43 @@ pub(crate) fn add_election(
             Event::SwitchStep { generation, step }
                 if *generation == epoch.generation && step == "left" =>
             {
-                path.until(Phase::Commit, it, &[]);
+                path.extend_to_event(Phase::Commit, it, &[]);
             }
             Event::Started | Event::Resumed if is_own || is_voter(it.server) => {
-                path.until(Phase::Downtime, it, &[])
+                path.extend_to_event(Phase::Downtime, it, &[])
             }
-            Event::ZookeeperConnected if is_own => path.until(Phase::Downtime, it, &[]),
+            Event::ZookeeperConnected if is_own => path.extend_to_event(Phase::Downtime, it, &[]),
             Event::ElectionStarted { cause } if is_own && !is_detected => {
                 let is_expiry = *cause == ControllerFailure::ZnodeDeleted;
-                path.until(Phase::Detect, it, is_expiry.then_some(ZOOKEEPER_SESSION).as_slice());
+                path.extend_to_event(
+                    Phase::Detect,
+                    it,
+                    is_expiry.then_some(ZOOKEEPER_SESSION).as_slice(),
+                );
                 is_detected = true;
             }
             Event::VoteRequested { .. } | Event::Voted { granted: true, .. }
                 if is_own && !has_begun =>
             {
-                path.until(Phase::Detect, it, election_timeout(before, it));
+                path.extend_to_event(Phase::Detect, it, election_timeout_settings(before, it));
                 is_detected = true;
             }
             Event::Voted { candidate, term, pre_vote: false, granted: true }
                 if has_begun && Server::Controller(*candidate) == winner && *term == epoch.term =>
             {
-                path.until(Phase::Elect, it, &[]);
+                path.extend_to_event(Phase::Elect, it, &[]);
             }
             Event::ControllerZnodeCreated { .. } if is_own && has_begun => {
-                path.until(Phase::Elect, it, &[])
+                path.extend_to_event(Phase::Elect, it, &[])
             }
             _ => continue,
         }
         has_begun = true;
     }
-    path.until(if has_begun { Phase::Elect } else { Phase::Unexplained }, elected, &[]);
-    let is_load = |it: &&Recorded| matches!(it.event, Event::Loaded { position, .. } if position.epoch == epoch);
+    path.extend_to_event(if has_begun { Phase::Elect } else { Phase::Unexplained }, elected, &[]);
+    let is_load = |it: &&RecordedEvent| matches!(it.event, Event::Loaded { position, .. } if position.epoch == epoch);
     if let Some(loaded) = events.iter().rfind(is_load) {
-        path.until(Phase::Load, loaded, &[]);
+        path.extend_to_event(Phase::Load, loaded, &[]);
     }
     true
 }
@@ -110,14 +116,14 @@ pub(crate) fn add_election(
 /// downtime.
 pub(crate) fn add_downtime(
     path: &mut Builder,
-    events: &[Recorded],
+    events: &[RecordedEvent],
     server: Server,
     to_us: u64,
 ) -> bool {
     let mut was_down = false;
-    for it in of_server(events, server, to_us) {
+    for it in server_events_until(events, server, to_us) {
         if matches!(it.event, Event::Started | Event::Resumed | Event::LogsRecovered { .. }) {
-            path.until(Phase::Downtime, it, &[]);
+            path.extend_to_event(Phase::Downtime, it, &[]);
             was_down = true;
         }
     }
@@ -127,7 +133,10 @@ pub(crate) fn add_downtime(
 /// Returns the config key of the raft election timeout if that timeout triggered `vote`, and
 /// otherwise an empty list. The other possible triggers are a leadership transfer, which has no
 /// pre-vote, and the exit of the leader's process, which is recorded as `ElectionStarted`.
-fn election_timeout(events: &[Recorded], vote: &Recorded) -> &'static [&'static str] {
+fn election_timeout_settings(
+    events: &[RecordedEvent],
+    vote: &RecordedEvent,
+) -> &'static [&'static str] {
     let is_pre_vote = matches!(
         vote.event,
         Event::VoteRequested { pre_vote: true, .. } | Event::Voted { pre_vote: true, .. }

@@ -17,7 +17,7 @@ mod recording;
 mod tests;
 mod writes;
 
-pub use admin::of_admin_requests;
+pub use admin::explain_admin_outage;
 pub use path::{Outage, Path, Phase, Step};
-pub use recording::{Recorded, Server};
-pub use writes::of_writes;
+pub use recording::{RecordedEvent, Server};
+pub use writes::explain_write_outage;

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::recording::{CLOCK_ERROR_US, Recorded, between};
+use crate::recording::{CLOCK_ERROR_US, RecordedEvent, events_between};
 
 /// A stage of an outage, such as failure detection or controller election, to which a client's
 /// waiting time is attributed.
@@ -68,8 +68,12 @@ pub struct Outage {
 
 impl Outage {
     /// The events between the fault and the end of the outage, allowing for clock error.
-    pub(crate) fn select(self, events: &[Recorded]) -> &[Recorded] {
-        between(events, self.fault_us.saturating_sub(CLOCK_ERROR_US), self.to_us + CLOCK_ERROR_US)
+    pub(crate) fn select_events(self, events: &[RecordedEvent]) -> &[RecordedEvent] {
+        events_between(
+            events,
+            self.fault_us.saturating_sub(CLOCK_ERROR_US),
+            self.to_us + CLOCK_ERROR_US,
+        )
     }
 }
 
@@ -96,12 +100,11 @@ pub struct Path {
 }
 
 impl Path {
-    /// The total time that the outage spent in `phase`, such as failure detection.
-    pub fn us(&self, phase: Phase) -> u64 {
-        self.of(phase).map(Step::length_us).sum()
+    pub fn phase_us(&self, phase: Phase) -> u64 {
+        self.steps_in(phase).map(Step::length_us).sum()
     }
 
-    pub fn of(&self, phase: Phase) -> impl Iterator<Item = &Step> {
+    pub fn steps_in(&self, phase: Phase) -> impl Iterator<Item = &Step> {
         self.steps.iter().filter(move |it| it.phase == phase)
     }
 
@@ -130,13 +133,13 @@ impl Builder {
     }
 
     /// Extends the critical path up to the event `end`, and attributes that time to `phase`.
-    pub(crate) fn until(&mut self, phase: Phase, end: &Recorded, settings: &[&str]) {
-        self.step(phase, end.at_us, &end.server, &end.event, settings);
+    pub(crate) fn extend_to_event(&mut self, phase: Phase, end: &RecordedEvent, settings: &[&str]) {
+        self.add_step(phase, end.at_us, &end.server, &end.event, settings);
     }
 
     /// Appends a step that ends at `at_us` to the outage's critical path. Ignores a step that ended
     /// before the previous one, because it ran in parallel and delayed nothing.
-    pub(crate) fn step(
+    pub(crate) fn add_step(
         &mut self,
         phase: Phase,
         at_us: u64,
@@ -162,13 +165,13 @@ impl Builder {
     }
 
     /// Whether the critical path so far ends within `from_us..to_us`, allowing for clock error.
-    pub(crate) fn is_during(&self, from_us: u64, to_us: u64) -> bool {
+    pub(crate) fn ends_within(&self, from_us: u64, to_us: u64) -> bool {
         (from_us.saturating_sub(CLOCK_ERROR_US)..to_us).contains(&self.now_us)
     }
 
     /// If the critical path has no steps yet, makes it start when the client's stall began instead
     /// of when the fault was injected. No recorded event then connects the stall to the fault.
-    pub(crate) fn skip_unrelated(&mut self) {
+    pub(crate) fn start_at_stall_if_empty(&mut self) {
         if self.steps.is_empty() {
             self.now_us = self.outage.from_us.clamp(self.now_us, self.outage.to_us);
         }
@@ -177,8 +180,14 @@ impl Builder {
     /// Completes the critical path. The time from the last server event until the client's request
     /// succeeded is attributed to `Unexplained`, because no server observes it.
     pub(crate) fn finish(mut self) -> Path {
-        self.skip_unrelated();
-        self.step(Phase::Unexplained, self.outage.to_us, &"client", &"made progress again", &[]);
+        self.start_at_stall_if_empty();
+        self.add_step(
+            Phase::Unexplained,
+            self.outage.to_us,
+            &"client",
+            &"made progress again",
+            &[],
+        );
         Path { steps: self.steps }
     }
 }

@@ -26,7 +26,7 @@ impl fmt::Display for Server {
 
 /// An event, and the server that recorded it.
 #[derive(Clone, Debug, Serialize)]
-pub struct Recorded {
+pub struct RecordedEvent {
     pub at_us: u64,
     pub server: Server,
     #[serde(flatten)]
@@ -34,16 +34,19 @@ pub struct Recorded {
 }
 
 /// The part of a chronological list that lies between two times, inclusive.
-pub(crate) fn between(events: &[Recorded], from_us: u64, to_us: u64) -> &[Recorded] {
+pub(crate) fn events_between(
+    events: &[RecordedEvent],
+    from_us: u64,
+    to_us: u64,
+) -> &[RecordedEvent] {
     let later = &events[events.partition_point(|it| it.at_us < from_us)..];
     &later[..later.partition_point(|it| it.at_us <= to_us)]
 }
 
-/// The events of one server up to a time.
-pub(crate) fn of_server(
-    events: &[Recorded],
+pub(crate) fn server_events_until(
+    events: &[RecordedEvent],
     server: Server,
     to_us: u64,
-) -> impl DoubleEndedIterator<Item = &Recorded> + Clone {
-    between(events, 0, to_us).iter().filter(move |it| it.server == server)
+) -> impl DoubleEndedIterator<Item = &RecordedEvent> + Clone {
+    events_between(events, 0, to_us).iter().filter(move |it| it.server == server)
 }

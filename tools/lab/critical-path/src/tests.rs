@@ -36,7 +36,7 @@ fn commit(at_ms: u64, cause: Cause) -> (u64, Server, Event) {
 /// Builds the events of a leader or ISR change. Generating its metadata records takes 1 ms,
 /// committing them 4 ms and publishing them 5 ms. `before` and `after` are ISRs, each with the
 /// leader first.
-fn change(at_ms: u64, cause: Cause, before: &[i32], after: &[i32]) -> Events {
+fn leader_change_events(at_ms: u64, cause: Cause, before: &[i32], after: &[i32]) -> Events {
     let [before, after] = [before, after].map(|isr| LeaderState {
         leader: isr.first().copied(),
         leader_epoch: 1,
@@ -63,7 +63,7 @@ fn change(at_ms: u64, cause: Cause, before: &[i32], after: &[i32]) -> Events {
     events
 }
 
-fn write(at_ms: u64) -> Events {
+fn first_write_events(at_ms: u64) -> Events {
     vec![
         (at_ms, LEADER, Event::FirstAppend { partition: partition(), end_offset: 7 }),
         (at_ms + 3, LEADER, Event::HighWatermarkAdvanced { partition: partition(), offset: 7 }),
@@ -78,9 +78,11 @@ fn election() -> Events {
     ]
 }
 
-fn recording(events: &[Events]) -> Vec<Recorded> {
+fn recording(events: &[Events]) -> Vec<RecordedEvent> {
     let events = events.concat().into_iter();
-    events.map(|(at_ms, server, event)| Recorded { at_us: at_ms * 1000, server, event }).collect()
+    events
+        .map(|(at_ms, server, event)| RecordedEvent { at_us: at_ms * 1000, server, event })
+        .collect()
 }
 
 fn outage(from_ms: u64, to_ms: u64) -> Outage {
@@ -88,21 +90,26 @@ fn outage(from_ms: u64, to_ms: u64) -> Outage {
 }
 
 fn explain(events: &[Events], to_ms: u64) -> Path {
-    let path = of_writes(&recording(events), &partition(), outage(0, to_ms));
+    let path = explain_write_outage(&recording(events), &partition(), outage(0, to_ms));
     assert_eq!(path.total_us(), to_ms * 1000, "the phases add up to the outage");
     path
 }
 
 fn phases(path: &Path) -> Vec<(Phase, u64)> {
-    Phase::ALL.into_iter().map(|it| (it, path.us(it) / 1000)).filter(|(_, ms)| *ms > 0).collect()
+    Phase::ALL
+        .into_iter()
+        .map(|it| (it, path.phase_us(it) / 1000))
+        .filter(|(_, ms)| *ms > 0)
+        .collect()
 }
 
 #[test]
-fn a_client_that_waits_for_the_old_leader_is_not_a_slow_decision() {
-    let failover = change(3000, Cause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]);
+fn waiting_for_the_old_leader_is_attributed_to_the_client_not_the_controller() {
+    let failover = leader_change_events(3000, Cause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]);
     let unfenced = vec![commit(20_000, Cause::Unfence { broker: 1 })];
-    let rejoined = change(20_100, Cause::AlterPartition { broker: 2 }, &[2, 3], &[2, 3, 1]);
-    let path = explain(&[failover, unfenced, rejoined, write(20_500)], 20_503);
+    let rejoined =
+        leader_change_events(20_100, Cause::AlterPartition { broker: 2 }, &[2, 3], &[2, 3, 1]);
+    let path = explain(&[failover, unfenced, rejoined, first_write_events(20_500)], 20_503);
     assert_eq!(
         phases(&path),
         [(Detect, 3000), (Decide, 1), (Commit, 4), (Publish, 5), (Client, 17_490), (Replicate, 3)]
@@ -112,16 +119,17 @@ fn a_client_that_waits_for_the_old_leader_is_not_a_slow_decision() {
 
 #[test]
 fn writes_below_the_minimum_isr_wait_for_isr_recovery() {
-    let failover = change(200, Cause::Fence { broker: 1 }, &[1, 2], &[2]);
-    let rejoined = change(5000, Cause::AlterPartition { broker: 2 }, &[2], &[2, 3]);
-    let path = explain(&[failover, rejoined, write(5100)], 5103);
-    assert_eq!([Detect, IsrRecovery, Client].map(|it| path.us(it) / 1000), [200, 4790, 90]);
+    let failover = leader_change_events(200, Cause::Fence { broker: 1 }, &[1, 2], &[2]);
+    let rejoined = leader_change_events(5000, Cause::AlterPartition { broker: 2 }, &[2], &[2, 3]);
+    let path = explain(&[failover, rejoined, first_write_events(5100)], 5103);
+    assert_eq!([Detect, IsrRecovery, Client].map(|it| path.phase_us(it) / 1000), [200, 4790, 90]);
 }
 
 #[test]
 fn an_isr_shrink_has_no_new_leader_and_no_client_phase() {
-    let shrink = change(3000, Cause::Fence { broker: 1 }, &[2, 1, 3], &[2, 3]);
-    let path = explain(&[shrink, write(3007).split_off(1), write(3011)], 3011);
+    let shrink = leader_change_events(3000, Cause::Fence { broker: 1 }, &[2, 1, 3], &[2, 3]);
+    let path =
+        explain(&[shrink, first_write_events(3007).split_off(1), first_write_events(3011)], 3011);
     assert_eq!(
         phases(&path),
         [(Detect, 3000), (Decide, 1), (Commit, 4), (Publish, 5), (Unexplained, 1)]
@@ -131,32 +139,43 @@ fn an_isr_shrink_has_no_new_leader_and_no_client_phase() {
 
 #[test]
 fn a_new_controller_is_elected_before_it_detects_the_broker() {
-    let path =
-        explain(&[election(), change(80, Cause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3])], 90);
+    let path = explain(
+        &[election(), leader_change_events(80, Cause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3])],
+        90,
+    );
     let steps: Vec<_> = path.steps.iter().map(|it| (it.phase, it.to_us / 1000)).take(4).collect();
     assert_eq!(steps, [(Detect, 20), (Elect, 24), (Load, 30), (Detect, 80)]);
 }
 
 #[test]
-fn the_time_before_a_missing_link_is_unexplained() {
-    let failover = || change(100, Cause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]);
-    let unexplained_ms = |events: &[Events]| explain(events, 203).us(Unexplained) / 1000;
-    assert_eq!(unexplained_ms(&[failover(), write(200)]), 0);
-    assert_eq!(unexplained_ms(&[failover().split_off(1), write(200)]), 100);
-    assert_eq!(unexplained_ms(&[failover().split_off(2), write(200)]), 110);
+fn the_time_before_a_missing_event_is_unexplained() {
+    let failover = || leader_change_events(100, Cause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]);
+    let unexplained_ms = |events: &[Events]| explain(events, 203).phase_us(Unexplained) / 1000;
+    assert_eq!(unexplained_ms(&[failover(), first_write_events(200)]), 0);
+    assert_eq!(unexplained_ms(&[failover().split_off(1), first_write_events(200)]), 100);
+    assert_eq!(unexplained_ms(&[failover().split_off(2), first_write_events(200)]), 110);
     assert_eq!(unexplained_ms(&[failover()]), 93);
-    let of_another_broker = change(100, Cause::Fence { broker: 4 }, &[1, 2, 3], &[2, 3]);
-    assert_eq!(unexplained_ms(&[of_another_broker, write(200)]), 110);
+    let of_another_broker =
+        leader_change_events(100, Cause::Fence { broker: 4 }, &[1, 2, 3], &[2, 3]);
+    assert_eq!(unexplained_ms(&[of_another_broker, first_write_events(200)]), 110);
 }
 
 #[test]
 fn only_events_before_the_end_of_the_outage_count() {
-    let events =
-        recording(&[change(100, Cause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]), write(400)]);
-    assert_eq!(phases(&of_writes(&events, &partition(), outage(40, 50))), [(Unexplained, 10)]);
+    let events = recording(&[
+        leader_change_events(100, Cause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]),
+        first_write_events(400),
+    ]);
+    assert_eq!(
+        phases(&explain_write_outage(&events, &partition(), outage(40, 50))),
+        [(Unexplained, 10)]
+    );
     // The critical path must include failure detection even if the client's stall began only after
     // the failover.
-    assert_eq!(of_writes(&events, &partition(), outage(399, 403)).us(Detect), 100_000);
+    assert_eq!(
+        explain_write_outage(&events, &partition(), outage(399, 403)).phase_us(Detect),
+        100_000
+    );
 }
 
 #[test]
@@ -166,7 +185,7 @@ fn an_admin_request_waits_for_its_broker_to_find_the_new_controller() {
         commit(70, Cause::Other),
         (78, LEADER, Event::RequestForwarded { position: position(70), took_us: 75_000 }),
     ];
-    let path = of_admin_requests(&recording(&[election(), request]), outage(0, 78));
+    let path = explain_admin_outage(&recording(&[election(), request]), outage(0, 78));
     assert_eq!(
         phases(&path),
         [(Detect, 20), (Elect, 4), (Load, 6), (Decide, 1), (Commit, 4), (Publish, 43)]
@@ -175,34 +194,37 @@ fn an_admin_request_waits_for_its_broker_to_find_the_new_controller() {
 
 #[test]
 fn a_stall_after_the_failover_is_not_attributed_to_it() {
-    let events =
-        recording(&[change(40, Cause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]), write(70)]);
-    let path = of_writes(&events, &partition(), outage(92, 125));
-    assert_eq!([path.total_us(), path.us(Unexplained)], [33_000; 2]);
+    let events = recording(&[
+        leader_change_events(40, Cause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]),
+        first_write_events(70),
+    ]);
+    let path = explain_write_outage(&events, &partition(), outage(92, 125));
+    assert_eq!([path.total_us(), path.phase_us(Unexplained)], [33_000; 2]);
 }
 
 #[test]
 fn a_follower_catches_up_only_after_its_downtime() {
     for back in [Event::Started, Event::Resumed] {
-        let failover = change(200, Cause::Fence { broker: 1 }, &[1, 2], &[2]);
+        let failover = leader_change_events(200, Cause::Fence { broker: 1 }, &[1, 2], &[2]);
         let back = vec![(4000, Server::Broker(3), back.clone()), (4500, Server::Broker(1), back)];
-        let rejoined = change(5000, Cause::AlterPartition { broker: 2 }, &[2], &[2, 3]);
-        let path = explain(&[failover, back, rejoined, write(5100)], 5103);
-        assert_eq!([Downtime, IsrRecovery].map(|it| path.us(it) / 1000), [3790, 1000]);
+        let rejoined =
+            leader_change_events(5000, Cause::AlterPartition { broker: 2 }, &[2], &[2, 3]);
+        let path = explain(&[failover, back, rejoined, first_write_events(5100)], 5103);
+        assert_eq!([Downtime, IsrRecovery].map(|it| path.phase_us(it) / 1000), [3790, 1000]);
     }
 }
 
 #[test]
-fn a_paused_controller_is_not_slow_to_detect() {
+fn the_pause_of_a_controller_counts_as_downtime_not_as_detection() {
     let resumed = || vec![(15, CONTROLLER, Event::Resumed)];
-    let failover = || change(80, Cause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]);
+    let failover = || leader_change_events(80, Cause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]);
     for election in [Vec::new(), election()] {
-        assert_eq!(explain(&[resumed(), election, failover()], 90).us(Downtime), 15_000);
+        assert_eq!(explain(&[resumed(), election, failover()], 90).phase_us(Downtime), 15_000);
     }
     let request = vec![
         commit(15, Cause::Other),
         (21, LEADER, Event::RequestForwarded { position: position(15), took_us: 20_000 }),
     ];
-    let path = of_admin_requests(&recording(&[resumed(), request]), outage(0, 21));
+    let path = explain_admin_outage(&recording(&[resumed(), request]), outage(0, 21));
     assert_eq!(phases(&path), [(Downtime, 15), (Decide, 1), (Commit, 4), (Publish, 1)]);
 }

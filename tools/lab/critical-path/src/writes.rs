@@ -2,14 +2,14 @@
 
 use recorder::{BrokerFailure, Cause, Event, LeaderState, PartitionId, Position};
 
-use crate::control::{Commit, ZOOKEEPER_SESSION, add_downtime, add_election};
+use crate::control::{MetadataCommit, ZOOKEEPER_SESSION, add_downtime, add_election};
 use crate::path::{Builder, Outage, Path, Phase};
-use crate::recording::{CLOCK_ERROR_US, Recorded, Server, of_server};
+use crate::recording::{CLOCK_ERROR_US, RecordedEvent, Server, server_events_until};
 
 /// A leader or ISR change (a `PartitionChanged` event) that may have unblocked a partition's
 /// writes.
-struct Change<'a> {
-    recorded: &'a Recorded,
+struct PartitionChange<'a> {
+    recorded: &'a RecordedEvent,
     position: Position,
     before: &'a LeaderState,
     after: &'a LeaderState,
@@ -18,22 +18,28 @@ struct Change<'a> {
 
 /// Explains an interval in which a partition acknowledged no record. `events` is in chronological
 /// order.
-pub fn of_writes(events: &[Recorded], partition: &PartitionId, outage: Outage) -> Path {
-    let (events, mut path) = (outage.select(events), Builder::new(outage));
-    let own: Vec<&Recorded> =
+pub fn explain_write_outage(
+    events: &[RecordedEvent],
+    partition: &PartitionId,
+    outage: Outage,
+) -> Path {
+    let (events, mut path) = (outage.select_events(events), Builder::new(outage));
+    let own: Vec<&RecordedEvent> =
         events.iter().filter(|it| it.event.partition() == Some(partition)).collect();
-    let changes: Vec<Change<'_>> = own.iter().filter_map(|it| Change::of(it)).collect();
+    let changes: Vec<PartitionChange<'_>> =
+        own.iter().filter_map(|it| PartitionChange::from_event(it)).collect();
     let Some(last) = changes.iter().max_by_key(|it| it.position) else { return path.finish() };
     let leader = last.recorded.server;
     let since = changes.iter().filter(|it| it.is_election()).map(|it| it.position).max();
     let progress = own.iter().skip_while(|it| !std::ptr::eq(**it, last.recorded));
-    let progress: Vec<&Recorded> = progress.copied().filter(|it| it.server == leader).collect();
+    let progress: Vec<&RecordedEvent> =
+        progress.copied().filter(|it| it.server == leader).collect();
     let append = progress.iter().find(|it| matches!(it.event, Event::FirstAppend { .. }));
     let advances =
         progress.iter().filter(|it| matches!(it.event, Event::HighWatermarkAdvanced { .. }));
     // Leave the stall unexplained if it began after the partition had recovered, that is, after new
     // records had been committed following the failover.
-    let has_recovered = |it: &&Recorded| {
+    let has_recovered = |it: &&RecordedEvent| {
         append.is_some_and(|append| append.at_us <= it.at_us)
             && it.at_us + CLOCK_ERROR_US < outage.from_us
     };
@@ -41,7 +47,7 @@ pub fn of_writes(events: &[Recorded], partition: &PartitionId, outage: Outage) -
         return path.finish();
     }
     for change in changes.iter().filter(|it| since <= Some(it.position)) {
-        change.add_to(&mut path, events);
+        change.add_to_path(&mut path, events);
     }
     // Check whether an ISR shrink alone unblocked the writes. The producer's requests were then
     // already waiting on this leader, so no time is attributed to the client.
@@ -51,16 +57,16 @@ pub fn of_writes(events: &[Recorded], partition: &PartitionId, outage: Outage) -
         .next()
         .filter(|it| is_released && append.is_none_or(|append| it.at_us <= append.at_us));
     if let (Some(append), None) = (append, release) {
-        path.until(Phase::Client, append, &[]);
+        path.extend_to_event(Phase::Client, append, &[]);
     }
     if let Some(advance) = release.or(advances.clone().next_back()) {
-        path.until(Phase::Replicate, advance, &[]);
+        path.extend_to_event(Phase::Replicate, advance, &[]);
     }
     path.finish()
 }
 
-impl<'a> Change<'a> {
-    fn of(recorded: &'a Recorded) -> Option<Self> {
+impl<'a> PartitionChange<'a> {
+    fn from_event(recorded: &'a RecordedEvent) -> Option<Self> {
         let Event::PartitionChanged { position, before, after, min_isr, .. } = &recorded.event
         else {
             return None;
@@ -73,20 +79,20 @@ impl<'a> Change<'a> {
         self.before.leader != self.after.leader
     }
 
-    fn removes(&self, broker: i32) -> bool {
+    fn removes_broker(&self, broker: i32) -> bool {
         self.before.isr.contains(&broker) && !self.after.isr.contains(&broker)
             || self.is_election() && self.before.leader == Some(broker)
     }
 
     /// Scores how well the controller command `cause` explains this leader or ISR change: 0 not at
     /// all, 1 plausibly, 2 if the command names a broker whose role changed.
-    fn fit(&self, cause: Cause) -> u8 {
+    fn score_cause(&self, cause: Cause) -> u8 {
         match cause {
             Cause::Fence { broker }
             | Cause::Register { broker }
             | Cause::ControlledShutdown { broker }
             | Cause::ReplicaState { broker }
-                if self.removes(broker) =>
+                if self.removes_broker(broker) =>
             {
                 2
             }
@@ -101,21 +107,22 @@ impl<'a> Change<'a> {
         }
     }
 
-    fn add_to(&self, path: &mut Builder, events: &[Recorded]) {
+    fn add_to_path(&self, path: &mut Builder, events: &[RecordedEvent]) {
         let (leader, position) = (self.recorded.server, self.position);
-        let applied = of_server(events, leader, u64::MAX).filter_map(|it| match it.event {
-            Event::MetadataApplied { position, .. } => Some((position, it.at_us)),
-            _ => None,
-        });
+        let applied =
+            server_events_until(events, leader, u64::MAX).filter_map(|it| match it.event {
+                Event::MetadataApplied { position, .. } => Some((position, it.at_us)),
+                _ => None,
+            });
         // Search all controller commits since the broker's previous metadata update for the cause
         // of this change, because one update can contain several commits.
         let previous = applied.clone().map(|(it, _)| it).rfind(|it| *it < position);
-        let commits = events.iter().filter_map(Commit::of);
+        let commits = events.iter().filter_map(MetadataCommit::from_event);
         let commits = commits.filter(|it| previous < Some(it.position) && it.position <= position);
         let found = commits
-            .filter_map(|it| Some((*it.causes.iter().max_by_key(|it| self.fit(**it))?, it)))
-            .filter(|(cause, _)| self.fit(*cause) > 0)
-            .max_by_key(|(cause, _)| self.fit(*cause));
+            .filter_map(|it| Some((*it.causes.iter().max_by_key(|it| self.score_cause(**it))?, it)))
+            .filter(|(cause, _)| self.score_cause(*cause) > 0)
+            .max_by_key(|(cause, _)| self.score_cause(*cause));
         let phase = match found {
             Some((cause, commit)) => {
                 let is_new =
@@ -124,7 +131,7 @@ impl<'a> Change<'a> {
                 if !(is_new && cause == Cause::Reconcile) {
                     self.add_cause(path, events, &commit, cause);
                 }
-                commit.add_to(path, events);
+                commit.add_to_path(path, events);
                 Phase::Publish
             }
             None => Phase::Unexplained,
@@ -133,24 +140,30 @@ impl<'a> Change<'a> {
         // on this broker, or the broker's completion of the metadata update. After that update, the
         // broker's Metadata responses name the new leader.
         let published = applied.clone().find(|(it, _)| *it == position);
-        let served = of_server(events, leader, u64::MAX).find(|it| {
+        let served = server_events_until(events, leader, u64::MAX).find(|it| {
             self.recorded.at_us < it.at_us
                 && it.event.partition() == self.recorded.event.partition()
         });
         let at_us = published.map(|(_, at_us)| served.map_or(at_us, |it| it.at_us.min(at_us)));
-        path.step(phase, at_us.unwrap_or(self.recorded.at_us), &leader, &self.recorded.event, &[]);
+        path.add_step(
+            phase,
+            at_us.unwrap_or(self.recorded.at_us),
+            &leader,
+            &self.recorded.event,
+            &[],
+        );
     }
 
     /// Adds the steps that led up to the controller command `cause`, such as failure detection.
     fn add_cause(
         &self,
         path: &mut Builder,
-        events: &[Recorded],
-        commit: &Commit<'_>,
+        events: &[RecordedEvent],
+        commit: &MetadataCommit<'_>,
         cause: Cause,
     ) {
         let controller = commit.recorded.server;
-        let mut earlier = of_server(events, controller, commit.decided_us);
+        let mut earlier = server_events_until(events, controller, commit.decided_us);
         let trigger = earlier.rfind(|it| match it.event {
             Event::BrokerFailed { broker, cause: BrokerFailure::Restarted } => {
                 cause == Cause::Register { broker }
@@ -159,7 +172,7 @@ impl<'a> Change<'a> {
             Event::Requested { cause: requested } => requested == cause,
             _ => false,
         });
-        let is_expansion = self.before.isr.iter().all(|it| !self.removes(*it));
+        let is_expansion = self.before.isr.iter().all(|it| !self.removes_broker(*it));
         let (phase, settings): (Phase, &[&str]) = match (cause, trigger.map(|it| &it.event)) {
             (_, Some(Event::BrokerFailed { cause, .. })) => match cause {
                 BrokerFailure::SessionExpired { .. } => {
@@ -171,7 +184,9 @@ impl<'a> Change<'a> {
             (Cause::Fence { .. } | Cause::ControlledShutdown { .. }, Some(_)) => {
                 (Phase::Detect, &[])
             }
-            (Cause::ReplicaState { broker }, _) if self.removes(broker) => (Phase::Detect, &[]),
+            (Cause::ReplicaState { broker }, _) if self.removes_broker(broker) => {
+                (Phase::Detect, &[])
+            }
             (Cause::Unfence { .. } | Cause::ReplicaState { .. } | Cause::Recovery, _) => {
                 add_downtime(path, events, self.recorded.server, commit.began_us);
                 (Phase::Downtime, &[])
@@ -188,8 +203,8 @@ impl<'a> Change<'a> {
             _ => (Phase::Unexplained, &[]),
         };
         match trigger {
-            Some(trigger) => path.until(phase, trigger, settings),
-            None => path.step(
+            Some(trigger) => path.extend_to_event(phase, trigger, settings),
+            None => path.add_step(
                 phase,
                 commit.began_us,
                 &controller,

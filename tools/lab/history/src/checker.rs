@@ -7,28 +7,30 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::cycles::{Graph, circles};
-use super::versions::{KeyVersions, Version, committed, versions};
-use super::{Action, FinalRead, History, Key, Missing, Operation, Outcome, Step, Value, Verdict};
+use super::cycles::{Graph, find_cycles};
+use super::versions::{ObservedRecord, ReconstructedLog, must_have_committed, reconstruct_logs};
+use super::{
+    Action, FinalRead, History, Key, MissingRecord, Operation, Outcome, Step, Value, Verdict,
+};
 
 /// Checks the recorded client operations for anomalies. Takes time linear in the number of records,
 /// apart from one sort.
 pub fn check(history: &History, final_read: FinalRead) -> Verdict {
     let mut verdict = Verdict::new();
-    let keys = versions(history, final_read, &mut verdict);
-    count(history, &keys, &mut verdict);
+    let keys = reconstruct_logs(history, final_read, &mut verdict);
+    count_operations(history, &keys, &mut verdict);
     find_lost(history, &keys, final_read, &mut verdict);
-    find_impossible_reads(history, &keys, &mut verdict);
+    find_phantom_and_aborted_reads(history, &keys, &mut verdict);
     find_reordered_sends(history, &keys, &mut verdict);
     super::reads::check(history, &keys, final_read, &mut verdict);
-    find_circles(history, &keys, &mut verdict);
+    find_dependency_cycles(history, &keys, &mut verdict);
     super::transactions::check(history, &keys, final_read, &mut verdict);
     super::uncommitted::check(history, &keys, &mut verdict);
-    verdict.judge(final_read);
+    verdict.decide_verdict(final_read);
     verdict
 }
 
-fn count(history: &History, keys: &[KeyVersions], verdict: &mut Verdict) {
+fn count_operations(history: &History, keys: &[ReconstructedLog], verdict: &mut Verdict) {
     for operation in history.operations() {
         let sends = operation.sends().count() as u64;
         match operation.outcome {
@@ -47,7 +49,7 @@ fn count(history: &History, keys: &[KeyVersions], verdict: &mut Verdict) {
 
 fn find_lost(
     history: &History,
-    keys: &[KeyVersions],
+    keys: &[ReconstructedLog],
     final_read: FinalRead,
     verdict: &mut Verdict,
 ) {
@@ -59,7 +61,7 @@ fn find_lost(
         .map(|key| key.values.values().filter(|version| version.read).filter_map(|v| v.first).max())
         .collect();
     for operation in history.operations() {
-        if !committed(operation, keys) {
+        if !must_have_committed(operation, keys) {
             continue;
         }
         for send in operation.sends() {
@@ -72,7 +74,7 @@ fn find_lost(
             if is_there || offset.is_some_and(|it| it < log_starts[send.key as usize]) {
                 continue;
             }
-            let name = history.name(send.key);
+            let name = history.partition_name(send.key);
             let wording = || {
                 let what = match send.offset {
                     Some(offset) => format!("acknowledged at offset {offset}"),
@@ -89,7 +91,7 @@ fn find_lost(
                 && bounds[send.key as usize].is_some_and(|bound| version.last <= bound);
             if passed_over || final_read == FinalRead::Complete {
                 verdict.lost.add(wording);
-                verdict.lose(|| Missing {
+                verdict.add_missing_record(|| MissingRecord {
                     key: name.to_owned(),
                     offset: send.offset,
                     value: send.value,
@@ -99,9 +101,13 @@ fn find_lost(
     }
 }
 
-fn find_impossible_reads(history: &History, keys: &[KeyVersions], verdict: &mut Verdict) {
+fn find_phantom_and_aborted_reads(
+    history: &History,
+    keys: &[ReconstructedLog],
+    verdict: &mut Verdict,
+) {
     for (key, versions) in keys.iter().enumerate() {
-        let mut impossible: Vec<(Value, &Version)> = versions
+        let mut impossible: Vec<(Value, &ObservedRecord)> = versions
             .values
             .iter()
             .filter(|(_, version)| match version.writer {
@@ -121,7 +127,7 @@ fn find_impossible_reads(history: &History, keys: &[KeyVersions], verdict: &mut 
             finding.add(|| {
                 format!(
                     "{}: process {} read value {value} at offset {}, {why}",
-                    history.name(key as Key),
+                    history.partition_name(key as Key),
                     version.reader.map_or(0, |at| history.operations()[at as usize].process),
                     versions.offset(value).unwrap_or_default(),
                 )
@@ -143,7 +149,7 @@ fn find_precommitted_read(history: &History, operation: &Operation, verdict: &mu
             verdict.precommitted_read.add(|| {
                 format!(
                     "{}: a transaction of process {} read its own value {value}",
-                    history.name(poll.key),
+                    history.partition_name(poll.key),
                     operation.process
                 )
             });
@@ -151,7 +157,7 @@ fn find_precommitted_read(history: &History, operation: &Operation, verdict: &mu
     }
 }
 
-fn find_reordered_sends(history: &History, keys: &[KeyVersions], verdict: &mut Verdict) {
+fn find_reordered_sends(history: &History, keys: &[ReconstructedLog], verdict: &mut Verdict) {
     let mut last_sent: HashMap<u32, HashMap<Key, Value>> = HashMap::new();
     for operation in history.operations() {
         let sent = last_sent.entry(operation.process).or_default();
@@ -159,14 +165,14 @@ fn find_reordered_sends(history: &History, keys: &[KeyVersions], verdict: &mut V
             Action::Assign(kept) | Action::Subscribe(kept) if operation.outcome == Outcome::Ok => {
                 sent.retain(|key, _| kept.contains(key));
             }
-            _ => follow_sends(history, keys, operation, sent, verdict),
+            _ => check_send_order(history, keys, operation, sent, verdict),
         }
     }
 }
 
-fn follow_sends(
+fn check_send_order(
     history: &History,
-    keys: &[KeyVersions],
+    keys: &[ReconstructedLog],
     operation: &Operation,
     sent: &mut HashMap<Key, Value>,
     verdict: &mut Verdict,
@@ -177,16 +183,16 @@ fn follow_sends(
     for send in operation.sends() {
         let versions = &keys[send.key as usize];
         // A send whose position in the log is unknown cannot be checked for reordering, so skip it.
-        let Some(to) = versions.place(send.value) else { continue };
+        let Some(to) = versions.log_position(send.value) else { continue };
         let before = sent.insert(send.key, send.value);
         if let Some(before) = before
-            && versions.place(before).is_some_and(|from| to <= from)
+            && versions.log_position(before).is_some_and(|from| to <= from)
         {
             verdict.reordered.add(|| {
                 format!(
                     "{}: process {} sent value {} after value {before}, but the log has them in \
                      reverse order (offsets {} and {})",
-                    history.name(send.key),
+                    history.partition_name(send.key),
                     operation.process,
                     send.value,
                     versions.offset(send.value).unwrap_or_default(),
@@ -197,9 +203,9 @@ fn follow_sends(
     }
 }
 
-/// Finds dependency cycles. A cycle needs operations that touch several partitions or both read and
-/// write, which only transactions do.
-fn find_circles(history: &History, keys: &[KeyVersions], verdict: &mut Verdict) {
+/// A cycle needs operations that touch several partitions or both read and write, which only
+/// transactions do.
+fn find_dependency_cycles(history: &History, keys: &[ReconstructedLog], verdict: &mut Verdict) {
     let operations = history.operations();
     let is_transaction =
         |index: u32| matches!(operations[index as usize].action, Action::Transaction(_));
@@ -236,10 +242,10 @@ fn find_circles(history: &History, keys: &[KeyVersions], verdict: &mut Verdict) 
             circle.iter().map(|index| operations[*index as usize].process).collect();
         format!("dependency cycle between {} transactions of processes {processes:?}", circle.len())
     };
-    for circle in circles(&reads_from) {
+    for circle in find_cycles(&reads_from) {
         verdict.circular.add(|| describe(&circle));
     }
-    for circle in circles(&overwrites) {
+    for circle in find_cycles(&overwrites) {
         verdict.write_cycle.add(|| describe(&circle));
     }
 }

@@ -39,33 +39,33 @@ pub enum HistoryFileError {
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum OutcomeForm {
+enum OutcomeJson {
     Ok,
     Info,
     Fail,
 }
 
-type SendForm = (String, Option<i64>, u64);
-type PollForm = Vec<(String, Vec<(i64, u64)>)>;
+type SendJson = (String, Option<i64>, u64);
+type PollJson = Vec<(String, Vec<(i64, u64)>)>;
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum StepForm {
-    Send(SendForm),
-    Poll(PollForm),
+enum StepJson {
+    Send(SendJson),
+    Poll(PollJson),
     Offsets(String),
     Commit(u64),
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum ActionForm {
-    Send(SendForm),
-    Poll(PollForm),
-    Transaction(Vec<StepForm>),
+enum ActionJson {
+    Send(SendJson),
+    Poll(PollJson),
+    Transaction(Vec<StepJson>),
     Assign(Vec<String>),
     Subscribe(Vec<String>),
-    PollUncommitted(PollForm),
+    PollUncommitted(PollJson),
     Init(Box<str>, Span),
     StableOffset(String, i64, Span),
     LogStart(String, i64),
@@ -73,11 +73,11 @@ enum ActionForm {
 }
 
 #[derive(Serialize, Deserialize)]
-struct OperationForm {
+struct OperationJson {
     process: u32,
-    outcome: OutcomeForm,
+    outcome: OutcomeJson,
     #[serde(flatten)]
-    action: ActionForm,
+    action: ActionJson,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     rebalanced: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -86,56 +86,61 @@ struct OperationForm {
 
 /// Writes the recorded client operations as JSON, one operation per line.
 pub fn write(history: &History, mut into: impl Write) -> Result<(), HistoryFileError> {
-    let send_form = |send: &Send| (history.name(send.key).to_owned(), send.offset, send.value);
-    let poll_form = |polls: &[Poll]| -> PollForm {
-        polls.iter().map(|p| (history.name(p.key).to_owned(), p.records.clone())).collect()
+    let send_form =
+        |send: &Send| (history.partition_name(send.key).to_owned(), send.offset, send.value);
+    let poll_form = |polls: &[Poll]| -> PollJson {
+        polls
+            .iter()
+            .map(|p| (history.partition_name(p.key).to_owned(), p.records.clone()))
+            .collect()
     };
-    let names = |keys: &[u32]| keys.iter().map(|key| history.name(*key).to_owned()).collect();
+    let names =
+        |keys: &[u32]| keys.iter().map(|key| history.partition_name(*key).to_owned()).collect();
     for operation in history.operations() {
         let uncommitted = match &operation.action {
             Action::PollUncommitted(polls) => polls.as_slice(),
             _ => &[],
         };
         let polls = || operation.polls().chain(uncommitted);
-        let form = OperationForm {
+        let form = OperationJson {
             process: operation.process,
             outcome: match operation.outcome {
-                Outcome::Ok => OutcomeForm::Ok,
-                Outcome::Info => OutcomeForm::Info,
-                Outcome::Fail => OutcomeForm::Fail,
+                Outcome::Ok => OutcomeJson::Ok,
+                Outcome::Info => OutcomeJson::Info,
+                Outcome::Fail => OutcomeJson::Fail,
             },
             action: match &operation.action {
-                Action::Send(send) => ActionForm::Send(send_form(send)),
-                Action::Poll(polls) => ActionForm::Poll(poll_form(polls)),
-                Action::Transaction(steps) => ActionForm::Transaction(
+                Action::Send(send) => ActionJson::Send(send_form(send)),
+                Action::Poll(polls) => ActionJson::Poll(poll_form(polls)),
+                Action::Transaction(steps) => ActionJson::Transaction(
                     steps
                         .iter()
                         .map(|step| match step {
-                            Step::Send(send) => StepForm::Send(send_form(send)),
-                            Step::Poll(polls) => StepForm::Poll(poll_form(polls)),
-                            Step::Offsets(group) => StepForm::Offsets(group.clone()),
-                            Step::Commit(at_us) => StepForm::Commit(*at_us),
+                            Step::Send(send) => StepJson::Send(send_form(send)),
+                            Step::Poll(polls) => StepJson::Poll(poll_form(polls)),
+                            Step::Offsets(group) => StepJson::Offsets(group.clone()),
+                            Step::Commit(at_us) => StepJson::Commit(*at_us),
                         })
                         .collect(),
                 ),
-                Action::Assign(keys) => ActionForm::Assign(names(keys)),
-                Action::Subscribe(keys) => ActionForm::Subscribe(names(keys)),
-                Action::PollUncommitted(polls) => ActionForm::PollUncommitted(poll_form(polls)),
-                Action::Init(id, span) => ActionForm::Init(id.clone(), *span),
+                Action::Assign(keys) => ActionJson::Assign(names(keys)),
+                Action::Subscribe(keys) => ActionJson::Subscribe(names(keys)),
+                Action::PollUncommitted(polls) => ActionJson::PollUncommitted(poll_form(polls)),
+                Action::Init(id, span) => ActionJson::Init(id.clone(), *span),
                 &Action::StableOffset(key, offset, span) => {
-                    ActionForm::StableOffset(history.name(key).to_owned(), offset, span)
+                    ActionJson::StableOffset(history.partition_name(key).to_owned(), offset, span)
                 }
                 &Action::LogStart(key, offset) => {
-                    ActionForm::LogStart(history.name(key).to_owned(), offset)
+                    ActionJson::LogStart(history.partition_name(key).to_owned(), offset)
                 }
                 &Action::Settled { key, stable, end } => {
-                    ActionForm::Settled { key: history.name(key).to_owned(), stable, end }
+                    ActionJson::Settled { key: history.partition_name(key).to_owned(), stable, end }
                 }
             },
             received_us: polls().filter_map(|poll| poll.received_us).max(),
             rebalanced: polls()
                 .filter(|poll| poll.rebalanced)
-                .map(|poll| history.name(poll.key).to_owned())
+                .map(|poll| history.partition_name(poll.key).to_owned())
                 .collect(),
         };
         serde_json::to_writer(&mut into, &form).map_err(std::io::Error::from)?;
@@ -153,26 +158,26 @@ pub fn read(from: impl BufRead) -> Result<History, HistoryFileError> {
         if line.trim().is_empty() {
             continue;
         }
-        let form: OperationForm = serde_json::from_str(&line).map_err(|error| {
+        let form: OperationJson = serde_json::from_str(&line).map_err(|error| {
             HistoryFileError::Malformed { line: index + 1, reason: error.to_string() }
         })?;
-        let operation = operation(form, &mut history);
+        let operation = operation_from_json(form, &mut history);
         history.push(operation);
     }
     Ok(history)
 }
 
-fn operation(form: OperationForm, history: &mut History) -> Operation {
+fn operation_from_json(form: OperationJson, history: &mut History) -> Operation {
     let (rebalanced, received_us) = (form.rebalanced, form.received_us);
-    let send = |(name, offset, value): SendForm, history: &mut History| Send {
-        key: history.key(&name),
+    let send = |(name, offset, value): SendJson, history: &mut History| Send {
+        key: history.partition_key(&name),
         offset,
         value,
     };
-    let poll = |form: PollForm, history: &mut History| -> Vec<Poll> {
+    let poll = |form: PollJson, history: &mut History| -> Vec<Poll> {
         form.into_iter()
             .map(|(name, records)| Poll {
-                key: history.key(&name),
+                key: history.partition_key(&name),
                 rebalanced: rebalanced.contains(&name),
                 records,
                 received_us,
@@ -180,39 +185,41 @@ fn operation(form: OperationForm, history: &mut History) -> Operation {
             .collect()
     };
     let keys = |names: Vec<String>, history: &mut History| {
-        names.iter().map(|name| history.key(name)).collect()
+        names.iter().map(|name| history.partition_key(name)).collect()
     };
     Operation {
         process: form.process,
         outcome: match form.outcome {
-            OutcomeForm::Ok => Outcome::Ok,
-            OutcomeForm::Info => Outcome::Info,
-            OutcomeForm::Fail => Outcome::Fail,
+            OutcomeJson::Ok => Outcome::Ok,
+            OutcomeJson::Info => Outcome::Info,
+            OutcomeJson::Fail => Outcome::Fail,
         },
         action: match form.action {
-            ActionForm::Send(form) => Action::Send(send(form, history)),
-            ActionForm::Poll(form) => Action::Poll(poll(form, history)),
-            ActionForm::Transaction(steps) => Action::Transaction(
+            ActionJson::Send(form) => Action::Send(send(form, history)),
+            ActionJson::Poll(form) => Action::Poll(poll(form, history)),
+            ActionJson::Transaction(steps) => Action::Transaction(
                 steps
                     .into_iter()
                     .map(|step| match step {
-                        StepForm::Send(form) => Step::Send(send(form, history)),
-                        StepForm::Poll(form) => Step::Poll(poll(form, history)),
-                        StepForm::Offsets(group) => Step::Offsets(group),
-                        StepForm::Commit(at_us) => Step::Commit(at_us),
+                        StepJson::Send(form) => Step::Send(send(form, history)),
+                        StepJson::Poll(form) => Step::Poll(poll(form, history)),
+                        StepJson::Offsets(group) => Step::Offsets(group),
+                        StepJson::Commit(at_us) => Step::Commit(at_us),
                     })
                     .collect(),
             ),
-            ActionForm::Assign(names) => Action::Assign(keys(names, history)),
-            ActionForm::Subscribe(names) => Action::Subscribe(keys(names, history)),
-            ActionForm::PollUncommitted(form) => Action::PollUncommitted(poll(form, history)),
-            ActionForm::LogStart(name, offset) => Action::LogStart(history.key(&name), offset),
-            ActionForm::Init(id, span) => Action::Init(id, span),
-            ActionForm::StableOffset(name, offset, span) => {
-                Action::StableOffset(history.key(&name), offset, span)
+            ActionJson::Assign(names) => Action::Assign(keys(names, history)),
+            ActionJson::Subscribe(names) => Action::Subscribe(keys(names, history)),
+            ActionJson::PollUncommitted(form) => Action::PollUncommitted(poll(form, history)),
+            ActionJson::LogStart(name, offset) => {
+                Action::LogStart(history.partition_key(&name), offset)
             }
-            ActionForm::Settled { key, stable, end } => {
-                Action::Settled { key: history.key(&key), stable, end }
+            ActionJson::Init(id, span) => Action::Init(id, span),
+            ActionJson::StableOffset(name, offset, span) => {
+                Action::StableOffset(history.partition_key(&name), offset, span)
+            }
+            ActionJson::Settled { key, stable, end } => {
+                Action::Settled { key: history.partition_key(&key), stable, end }
             }
         },
     }

@@ -17,7 +17,7 @@ mod versions;
 
 pub use checker::check;
 pub use file::{HistoryFileError, read, write};
-pub use verdict::{Finding, Judgement, Missing, Verdict};
+pub use verdict::{Finding, MissingRecord, Verdict, VerdictKind};
 
 use std::collections::HashMap;
 
@@ -204,7 +204,7 @@ impl History {
     }
 
     /// Returns the key for a partition name, and allocates one if the name is new.
-    pub fn key(&mut self, name: &str) -> Key {
+    pub fn partition_key(&mut self, name: &str) -> Key {
         if let Some(key) = self.keys.get(name) {
             return *key;
         }
@@ -214,17 +214,16 @@ impl History {
         key
     }
 
-    /// The partition name for a key, such as `orders-0`.
-    pub fn name(&self, key: Key) -> &str {
+    /// For example, `orders-0`.
+    pub fn partition_name(&self, key: Key) -> &str {
         &self.names[key as usize]
     }
 
-    /// The number of partitions in the history.
-    pub fn key_count(&self) -> usize {
+    pub fn partition_count(&self) -> usize {
         self.names.len()
     }
 
-    /// Appends an operation, whose keys come from [`History::key`].
+    /// Appends an operation, whose keys come from [`History::partition_key`].
     ///
     /// A commit that returned an error may still take effect, even if an abort follows. Its outcome
     /// becomes unknown.
@@ -244,7 +243,7 @@ impl History {
 
     /// For each partition, the offset below which retention has deleted its records.
     pub fn log_starts(&self) -> Vec<i64> {
-        let mut starts = vec![i64::MIN; self.key_count()];
+        let mut starts = vec![i64::MIN; self.partition_count()];
         for operation in self.operations.iter().filter(|it| it.outcome == Outcome::Ok) {
             if let Action::LogStart(key, offset) = operation.action {
                 starts[key as usize] = starts[key as usize].max(offset);

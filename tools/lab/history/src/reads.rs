@@ -6,12 +6,12 @@
 
 use std::collections::HashMap;
 
-use super::versions::KeyVersions;
+use super::versions::ReconstructedLog;
 use super::{Action, FinalRead, History, Key, Operation, Outcome, Verdict};
 
 #[derive(Default)]
 struct Consumer {
-    /// For each partition, the index in `KeyVersions::slots` of the last record read.
+    /// For each partition, the index in `ReconstructedLog::slots` of the last record read.
     places: HashMap<Key, usize>,
     subscribed: bool,
 }
@@ -19,7 +19,7 @@ struct Consumer {
 /// One partition's reconstructed log, against which the consumers' reads are checked.
 struct Log<'a> {
     name: &'a str,
-    versions: &'a KeyVersions,
+    versions: &'a ReconstructedLog,
     /// The sorted log positions of the records that a consumer must not skip. Records that no
     /// consumer read are excluded, because they are reported as lost instead.
     required: Vec<usize>,
@@ -30,11 +30,11 @@ struct Log<'a> {
 
 pub(super) fn check(
     history: &History,
-    keys: &[KeyVersions],
+    keys: &[ReconstructedLog],
     final_read: FinalRead,
     verdict: &mut Verdict,
 ) {
-    let mut logs = logs(history, keys, final_read);
+    let mut logs = build_logs(history, keys, final_read);
     let mut consumers: HashMap<u32, Consumer> = HashMap::new();
     for operation in history.operations() {
         let consumer = consumers.entry(operation.process).or_default();
@@ -43,26 +43,30 @@ pub(super) fn check(
                 consumer.places.retain(|key, _| kept.contains(key));
                 consumer.subscribed = matches!(operation.action, Action::Subscribe(_));
             }
-            _ => follow(&mut logs, operation, consumer, verdict),
+            _ => check_poll_order(&mut logs, operation, consumer, verdict),
         }
     }
     logs.iter().for_each(|log| log.find_undelivered(verdict));
 }
 
-fn logs<'a>(history: &'a History, keys: &'a [KeyVersions], final_read: FinalRead) -> Vec<Log<'a>> {
+fn build_logs<'a>(
+    history: &'a History,
+    keys: &'a [ReconstructedLog],
+    final_read: FinalRead,
+) -> Vec<Log<'a>> {
     let mut present: Vec<Vec<bool>> =
         keys.iter().map(|it| vec![final_read == FinalRead::Partial; it.slots.len()]).collect();
     for poll in history.operations().iter().flat_map(Operation::polls) {
         let key = poll.key as usize;
         for (offset, _) in &poll.records {
-            present[key][keys[key].place_of_offset(*offset)] = true;
+            present[key][keys[key].position_of_offset(*offset)] = true;
         }
     }
     let starts = history.log_starts();
-    let log = |(key, versions): (usize, &'a KeyVersions)| {
-        let retained = versions.place_of_offset(starts[key])..versions.slots.len();
+    let log = |(key, versions): (usize, &'a ReconstructedLog)| {
+        let retained = versions.position_of_offset(starts[key])..versions.slots.len();
         Log {
-            name: history.name(key as Key),
+            name: history.partition_name(key as Key),
             versions,
             required: retained.filter(|place| present[key][*place]).collect(),
             delivered: vec![false; versions.slots.len()],
@@ -71,7 +75,7 @@ fn logs<'a>(history: &'a History, keys: &'a [KeyVersions], final_read: FinalRead
     keys.iter().enumerate().map(log).collect()
 }
 
-fn follow(
+fn check_poll_order(
     logs: &mut [Log<'_>],
     operation: &Operation,
     consumer: &mut Consumer,
@@ -87,9 +91,10 @@ fn follow(
         // each recorded operation.
         let mut may_jump = poll.rebalanced || (earlier_poll.is_none() && consumer.subscribed);
         for (offset, value) in &poll.records {
-            let to = log.versions.place_of_offset(*offset);
+            let to = log.versions.position_of_offset(*offset);
             log.delivered[to] |= consumer.subscribed;
-            if let Some(from) = previous.replace(to).filter(|from| log.is_jump(*from, to)) {
+            if let Some(from) = previous.replace(to).filter(|from| log.is_skip_or_rewind(*from, to))
+            {
                 let finding = match (may_jump, from < to) {
                     (false, true) => &mut verdict.skipped,
                     (false, false) => &mut verdict.reordered,
@@ -117,7 +122,7 @@ impl Log<'_> {
         &later[..later.partition_point(|it| *it < to)]
     }
 
-    fn is_jump(&self, from: usize, to: usize) -> bool {
+    fn is_skip_or_rewind(&self, from: usize, to: usize) -> bool {
         if to <= from {
             // Allow a consumer to move back to an offset whose record was overwritten. The
             // overwrite itself is reported as `inconsistent`.

@@ -7,22 +7,22 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use super::versions::{KeyVersions, committed};
+use super::versions::{ReconstructedLog, must_have_committed};
 use super::{Action, FinalRead, History, Key, Operation, Outcome, Span, Step, Value, Verdict};
 
 pub(super) fn check(
     history: &History,
-    keys: &[KeyVersions],
+    keys: &[ReconstructedLog],
     final_read: FinalRead,
     verdict: &mut Verdict,
 ) {
-    find_early_reads(history, keys, verdict);
+    find_reads_before_commit(history, keys, verdict);
     find_fenced_commits(history, keys, verdict);
-    find_inexact_processing(history, keys, final_read, verdict);
+    find_exactly_once_violations(history, keys, final_read, verdict);
     check_stable_offsets(history, verdict);
 }
 
-fn find_early_reads(history: &History, keys: &[KeyVersions], verdict: &mut Verdict) {
+fn find_reads_before_commit(history: &History, keys: &[ReconstructedLog], verdict: &mut Verdict) {
     let operations = (0..).zip(history.operations());
     let requests: HashMap<u32, u64> =
         operations.filter_map(|(index, it)| Some((index, it.commit_requested_us()?))).collect();
@@ -34,7 +34,7 @@ fn find_early_reads(history: &History, keys: &[KeyVersions], verdict: &mut Verdi
         for (offset, value) in &poll.records {
             let writer = keys[poll.key as usize].values[value].writer;
             if writer.and_then(|it| requests.get(&it)).is_some_and(|at_us| received_us < *at_us) {
-                let name = history.name(poll.key);
+                let name = history.partition_name(poll.key);
                 verdict.precommitted_read.add(|| {
                     format!("{name}: value {value} at offset {offset} was read before its commit was requested")
                 });
@@ -46,7 +46,7 @@ fn find_early_reads(history: &History, keys: &[KeyVersions], verdict: &mut Verdi
 /// Finds transactions that were committed by a fenced producer. A producer counts as fenced once
 /// another producer with the same transactional id has initialized. The second initialization must
 /// have started after the first one completed.
-fn find_fenced_commits(history: &History, keys: &[KeyVersions], verdict: &mut Verdict) {
+fn find_fenced_commits(history: &History, keys: &[ReconstructedLog], verdict: &mut Verdict) {
     let mut inits: HashMap<&str, Vec<Span>> = HashMap::new();
     for operation in history.operations() {
         if let (Action::Init(id, span), Outcome::Ok) = (&operation.action, operation.outcome) {
@@ -64,9 +64,9 @@ fn find_fenced_commits(history: &History, keys: &[KeyVersions], verdict: &mut Ve
         if let Some(requested_us) = operation.commit_requested_us()
             && fenced_us.get(&process).copied().flatten().is_some_and(|it| it < requested_us)
             && let Some(send) = operation.sends().next()
-            && committed(operation, keys)
+            && must_have_committed(operation, keys)
         {
-            let (name, value) = (history.name(send.key), send.value);
+            let (name, value) = (history.partition_name(send.key), send.value);
             verdict.fenced_commit.add(|| {
                 format!("{name}: process {process} committed value {value} after it was fenced")
             });
@@ -76,7 +76,7 @@ fn find_fenced_commits(history: &History, keys: &[KeyVersions], verdict: &mut Ve
 
 /// The records that the transactions of one group consumed from one partition.
 #[derive(Default)]
-struct Consumed {
+struct ConsumedRecords {
     committed: HashSet<Value>,
     /// Values consumed by transactions with an unknown outcome.
     possibly: HashSet<Value>,
@@ -86,22 +86,22 @@ struct Consumed {
     last: Option<i64>,
 }
 
-fn find_inexact_processing(
+fn find_exactly_once_violations(
     history: &History,
-    keys: &[KeyVersions],
+    keys: &[ReconstructedLog],
     final_read: FinalRead,
     verdict: &mut Verdict,
 ) {
-    let mut inputs: BTreeMap<(&str, Key), Consumed> = BTreeMap::new();
+    let mut inputs: BTreeMap<(&str, Key), ConsumedRecords> = BTreeMap::new();
     for operation in history.operations() {
         let group = operation.steps().iter().find(|it| matches!(it, Step::Offsets(_)));
         let Some(Step::Offsets(group)) = group else { continue };
-        let is_committed = committed(operation, keys);
+        let is_committed = must_have_committed(operation, keys);
         let is_unknown = operation.outcome == Outcome::Info
             && (final_read == FinalRead::Partial || operation.sends().next().is_none());
         for poll in operation.polls() {
             let (name, consumed) =
-                (history.name(poll.key), inputs.entry((group, poll.key)).or_default());
+                (history.partition_name(poll.key), inputs.entry((group, poll.key)).or_default());
             for &(offset, value) in &poll.records {
                 consumed.first = Some(consumed.first.map_or(offset, |it| it.min(offset)));
                 if is_committed {
@@ -118,7 +118,7 @@ fn find_inexact_processing(
         }
     }
     for ((group, key), consumed) in inputs {
-        let (name, versions) = (history.name(key), &keys[key as usize]);
+        let (name, versions) = (history.partition_name(key), &keys[key as usize]);
         for value in &versions.order {
             let is_passed = (consumed.first..consumed.last).contains(&versions.offset(*value));
             if is_passed
@@ -143,7 +143,7 @@ fn check_stable_offsets(history: &History, verdict: &mut Verdict) {
                     .extend([(span.from_us, false, key, offset), (span.to_us, true, key, offset)]);
             }
             Action::Settled { key, stable, end } if stable < end => {
-                let name = history.name(key);
+                let name = history.partition_name(key);
                 verdict
                     .hanging_transaction
                     .add(|| format!("{name}: the last stable offset stays at {stable} of {end}"));
@@ -152,9 +152,9 @@ fn check_stable_offsets(history: &History, verdict: &mut Verdict) {
         }
     }
     events.sort_unstable();
-    let mut highest = vec![i64::MIN; history.key_count()];
+    let mut highest = vec![i64::MIN; history.partition_count()];
     for (_, is_response, key, offset) in events {
-        let (name, highest) = (history.name(key), &mut highest[key as usize]);
+        let (name, highest) = (history.partition_name(key), &mut highest[key as usize]);
         if is_response {
             *highest = offset.max(*highest);
         } else if offset < *highest {

@@ -6,13 +6,13 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::versions::KeyVersions;
+use super::versions::ReconstructedLog;
 use super::{Action, History, Key, Outcome, Poll, Value, Verdict};
 
 /// One partition as `read_uncommitted` consumers see it.
 struct Log<'a> {
     name: &'a str,
-    versions: &'a KeyVersions,
+    versions: &'a ReconstructedLog,
     committed: BTreeMap<i64, Value>,
     values: HashMap<i64, Value>,
     offsets: HashMap<Value, i64>,
@@ -24,7 +24,7 @@ struct Consumer {
     subscribed: bool,
 }
 
-pub(super) fn check(history: &History, keys: &[KeyVersions], verdict: &mut Verdict) {
+pub(super) fn check(history: &History, keys: &[ReconstructedLog], verdict: &mut Verdict) {
     let mut logs: HashMap<Key, Log<'_>> = HashMap::new();
     let mut consumers: HashMap<u32, Consumer> = HashMap::new();
     for operation in history.operations().iter().filter(|it| it.outcome == Outcome::Ok) {
@@ -36,7 +36,8 @@ pub(super) fn check(history: &History, keys: &[KeyVersions], verdict: &mut Verdi
             }
             Action::PollUncommitted(polls) => {
                 for poll in polls {
-                    let new = || Log::new(history.name(poll.key), &keys[poll.key as usize]);
+                    let new =
+                        || Log::new(history.partition_name(poll.key), &keys[poll.key as usize]);
                     let log = logs.entry(poll.key).or_insert_with(new);
                     log.check_records(poll, verdict);
                     log.check_order(poll, consumers.entry(operation.process).or_default(), verdict);
@@ -48,7 +49,7 @@ pub(super) fn check(history: &History, keys: &[KeyVersions], verdict: &mut Verdi
 }
 
 impl<'a> Log<'a> {
-    fn new(name: &'a str, versions: &'a KeyVersions) -> Self {
+    fn new(name: &'a str, versions: &'a ReconstructedLog) -> Self {
         let records = versions.order.iter().filter_map(|it| Some((versions.offset(*it)?, *it)));
         Self {
             name,

@@ -34,7 +34,7 @@ const MISSING_MAX: usize = 1000;
 
 /// A lost record: one that was acknowledged or committed but is missing from the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Missing {
+pub struct MissingRecord {
     /// The partition name, such as `orders-0`.
     pub key: String,
     /// The acknowledged offset.
@@ -42,10 +42,9 @@ pub struct Missing {
     pub value: Value,
 }
 
-/// The consistency checker's overall result: pass, fail or unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Judgement {
+pub enum VerdictKind {
     /// All guarantees held, and the evidence is complete.
     Pass,
     /// A guarantee was violated.
@@ -58,7 +57,7 @@ pub enum Judgement {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Verdict {
     /// The overall result, derived from the anomalies found.
-    pub verdict: Judgement,
+    pub verdict: VerdictKind,
     /// Values whose send was acknowledged.
     pub acknowledged: u64,
     /// Values whose send has an unknown outcome.
@@ -76,7 +75,7 @@ pub struct Verdict {
     pub lost: Finding,
     /// The first `MISSING_MAX` lost records.
     #[serde(skip)]
-    pub missing: Vec<Missing>,
+    pub missing: Vec<MissingRecord>,
     /// Values that appear at more than one offset of a partition.
     pub duplicated: Finding,
     /// Ordering violations: a producer's records out of send order, or a consumer that moved
@@ -125,7 +124,7 @@ pub struct Verdict {
 impl Verdict {
     pub(crate) fn new() -> Verdict {
         Verdict {
-            verdict: Judgement::Unknown,
+            verdict: VerdictKind::Unknown,
             acknowledged: 0,
             unknown: 0,
             failed: 0,
@@ -153,7 +152,7 @@ impl Verdict {
         }
     }
 
-    pub(crate) fn lose(&mut self, missing: impl FnOnce() -> Missing) {
+    pub(crate) fn add_missing_record(&mut self, missing: impl FnOnce() -> MissingRecord) {
         if self.missing.len() < MISSING_MAX {
             self.missing.push(missing());
         }
@@ -181,24 +180,24 @@ impl Verdict {
         .filter(|(_, finding)| finding.count > 0)
     }
 
-    pub(crate) fn judge(&mut self, final_read: FinalRead) {
+    pub(crate) fn decide_verdict(&mut self, final_read: FinalRead) {
         let broken = self.violations().next().is_some();
         self.verdict = if broken {
-            Judgement::Fail
+            VerdictKind::Fail
         } else if final_read == FinalRead::Partial || self.acknowledged == 0 {
-            Judgement::Unknown
+            VerdictKind::Unknown
         } else {
-            Judgement::Pass
+            VerdictKind::Pass
         };
     }
 }
 
-impl fmt::Display for Judgement {
+impl fmt::Display for VerdictKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Judgement::Pass => "pass",
-            Judgement::Fail => "fail",
-            Judgement::Unknown => "unknown",
+            VerdictKind::Pass => "pass",
+            VerdictKind::Fail => "fail",
+            VerdictKind::Unknown => "unknown",
         })
     }
 }

@@ -11,7 +11,7 @@ use super::{Action, FinalRead, History, Key, Operation, Outcome, Value, Verdict}
 /// What the clients observed about one record value in a partition: its offsets, its positions in
 /// the reconstructed log, and the operations that wrote and read it.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Version {
+pub(super) struct ObservedRecord {
     /// The operation that produced the value, as an index into the history.
     pub writer: Option<u32>,
     /// Whether a successful poll returned the value.
@@ -23,58 +23,57 @@ pub(super) struct Version {
     /// The offset at which the value was first observed.
     offset: Option<i64>,
     /// The position of this record value's first occurrence in the reconstructed log, as an index
-    /// into `KeyVersions::slots`.
+    /// into `ReconstructedLog::slots`.
     pub first: Option<u32>,
     /// The lowest offset at which the value occurs.
     first_offset: i64,
     /// The position of this record value's last occurrence in the reconstructed log, as an index
-    /// into `KeyVersions::slots`.
+    /// into `ReconstructedLog::slots`.
     pub last: u32,
     /// The index of the record value's first occurrence in the reconstructed log
-    /// (`KeyVersions::order`). `None` if the value's offset is unknown, or if `order` holds a
+    /// (`ReconstructedLog::order`). `None` if the value's offset is unknown, or if `order` holds a
     /// conflicting value at that offset.
     pub place: Option<u32>,
 }
 
-/// The reconstructed log of one partition.
+/// Covers one partition.
 #[derive(Debug, Default)]
-pub(super) struct KeyVersions {
-    pub values: HashMap<Value, Version>,
+pub(super) struct ReconstructedLog {
+    pub values: HashMap<Value, ObservedRecord>,
     /// One value for each observed offset, in offset order.
     pub order: Vec<Value>,
     /// The observed offsets in ascending order, with the same indexes as `order`.
-    pub slots: Vec<Slot>,
+    pub slots: Vec<ObservedOffset>,
     evidence: Vec<(i64, Value)>,
     /// The number of (offset, value) pairs at the start of `evidence` that came from consumer
     /// polls. This prefix is sorted, so that it can be binary searched.
     polled: usize,
 }
 
-/// One observed offset of a partition.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Slot {
+pub(super) struct ObservedOffset {
     pub offset: i64,
     /// Whether different values were observed at this offset.
     pub is_contested: bool,
 }
 
-impl KeyVersions {
+impl ReconstructedLog {
     /// The offset at which the value was seen first.
     pub(super) fn offset(&self, value: Value) -> Option<i64> {
         self.values.get(&value).and_then(|version| version.offset)
     }
 
     /// The first position of `value` in the reconstructed log, if it is in that log.
-    pub(super) fn place(&self, value: Value) -> Option<i64> {
+    pub(super) fn log_position(&self, value: Value) -> Option<i64> {
         self.values.get(&value).and_then(|version| version.place).map(i64::from)
     }
 
     /// The index in `slots` of the first observed offset at or above `offset`.
-    pub(super) fn place_of_offset(&self, offset: i64) -> usize {
+    pub(super) fn position_of_offset(&self, offset: i64) -> usize {
         self.slots.partition_point(|slot| slot.offset < offset)
     }
 
-    fn saw(&mut self, offset: i64, value: Value) -> &mut Version {
+    fn record_observation(&mut self, offset: i64, value: Value) -> &mut ObservedRecord {
         let version = self.values.entry(value).or_default();
         // Do not store the same (offset, value) pair again. Repeats are common, because many
         // consumers read each record.
@@ -85,7 +84,7 @@ impl KeyVersions {
         version
     }
 
-    fn end_polls(&mut self) {
+    fn sort_polled_observations(&mut self) {
         self.evidence.sort_unstable();
         self.polled = self.evidence.len();
     }
@@ -93,7 +92,7 @@ impl KeyVersions {
     /// Detects an acknowledgement with a wrong offset. If the consumers' polls prove that `value`
     /// is not at its acknowledged `offset`, returns the offset at which it was read. `was_reached`
     /// is true if the end-of-run read of the partition covered `offset`.
-    fn read_elsewhere(&self, offset: i64, value: Value, was_reached: bool) -> Option<i64> {
+    fn conflicting_read_offset(&self, offset: i64, value: Value, was_reached: bool) -> Option<i64> {
         let version = self.values.get(&value).filter(|it| it.reader.is_some())?;
         let read = version.offset.filter(|it| *it != offset)?;
         let polled = &self.evidence[..self.polled];
@@ -101,7 +100,7 @@ impl KeyVersions {
         (is_known && polled.binary_search(&(offset, value)).is_err()).then_some(read)
     }
 
-    fn sort(&mut self, name: &str, verdict: &mut Verdict) {
+    fn build_order(&mut self, name: &str, verdict: &mut Verdict) {
         let mut evidence = std::mem::take(&mut self.evidence);
         evidence.sort_unstable();
         evidence.dedup();
@@ -109,7 +108,7 @@ impl KeyVersions {
             let place = self.order.len() as u32;
             let (offset, chosen) = claims[0];
             self.order.push(chosen);
-            self.slots.push(Slot { offset, is_contested: claims.len() > 1 });
+            self.slots.push(ObservedOffset { offset, is_contested: claims.len() > 1 });
             if claims.len() > 1 {
                 verdict.inconsistent.add(|| {
                     let values: Vec<_> = claims.iter().map(|(_, value)| value).collect();
@@ -141,14 +140,14 @@ impl KeyVersions {
 
 /// Reconstructs the log of every partition from the recorded client operations. Adds the duplicates
 /// and offset conflicts that it finds to `verdict`.
-pub(super) fn versions(
+pub(super) fn reconstruct_logs(
     history: &History,
     final_read: FinalRead,
     verdict: &mut Verdict,
-) -> Vec<KeyVersions> {
-    let mut keys: Vec<KeyVersions> = Vec::new();
-    keys.resize_with(history.key_count(), KeyVersions::default);
-    let last_reader = last_reader(history);
+) -> Vec<ReconstructedLog> {
+    let mut keys: Vec<ReconstructedLog> = Vec::new();
+    keys.resize_with(history.partition_count(), ReconstructedLog::default);
+    let last_reader = final_read_consumer(history);
     for (index, operation) in history.operations().iter().enumerate() {
         for send in operation.sends() {
             let version = keys[send.key as usize].values.entry(send.value).or_default();
@@ -157,40 +156,40 @@ pub(super) fn versions(
         for poll in operation.polls() {
             let key = &mut keys[poll.key as usize];
             for (offset, value) in &poll.records {
-                let version = key.saw(*offset, *value);
+                let version = key.record_observation(*offset, *value);
                 version.reader.get_or_insert(index as u32);
                 version.read |= operation.outcome == Outcome::Ok;
                 version.read_last |= Some(operation.process) == last_reader;
             }
         }
     }
-    keys.iter_mut().for_each(KeyVersions::end_polls);
+    keys.iter_mut().for_each(ReconstructedLog::sort_polled_observations);
     let log_starts = history.log_starts();
     for operation in history.operations() {
-        if !committed(operation, &keys) {
+        if !must_have_committed(operation, &keys) {
             continue;
         }
         for send in operation.sends() {
             let (Some(offset), key) = (send.offset, send.key as usize) else { continue };
             let was_reached = final_read == FinalRead::Complete && log_starts[key] <= offset;
-            match keys[key].read_elsewhere(offset, send.value, was_reached) {
+            match keys[key].conflicting_read_offset(offset, send.value, was_reached) {
                 Some(read) => verdict.inconsistent.add(|| {
-                    let (name, value) = (history.name(send.key), send.value);
+                    let (name, value) = (history.partition_name(send.key), send.value);
                     format!("{name}: value {value} was acknowledged at offset {offset}, but is at offset {read}")
                 }),
-                None => _ = keys[key].saw(offset, send.value),
+                None => _ = keys[key].record_observation(offset, send.value),
             }
         }
     }
     for (key, versions) in keys.iter_mut().enumerate() {
-        versions.sort(history.name(key as Key), verdict);
+        versions.build_order(history.partition_name(key as Key), verdict);
     }
     keys
 }
 
 /// The ID of the consumer that read the whole topic at the end of the run. A record that this
 /// consumer did not receive counts as lost, even if another consumer read it earlier.
-fn last_reader(history: &History) -> Option<u32> {
+fn final_read_consumer(history: &History) -> Option<u32> {
     let reads = |operation: &&Operation| {
         matches!(operation.action, Action::Poll(_) | Action::Assign(_) | Action::Subscribe(_))
     };
@@ -199,7 +198,7 @@ fn last_reader(history: &History) -> Option<u32> {
 
 /// Whether the operation must have committed: it was acknowledged, or a consumer read one of its
 /// records.
-pub(super) fn committed(operation: &Operation, keys: &[KeyVersions]) -> bool {
+pub(super) fn must_have_committed(operation: &Operation, keys: &[ReconstructedLog]) -> bool {
     match operation.outcome {
         Outcome::Ok => true,
         Outcome::Info => operation.sends().any(|send| {

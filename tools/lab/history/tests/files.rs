@@ -1,15 +1,14 @@
 //! Tests each rule of the consistency checker with a small file of client operations and its
 //! expected violations.
 
-use history::{FinalRead, Judgement, Verdict};
+use history::{FinalRead, Verdict, VerdictKind};
 
 fn check(text: &str) -> Verdict {
     let history = history::read(text.as_bytes()).unwrap();
     history::check(&history, FinalRead::Partial)
 }
 
-/// Asserts that the checker reports exactly these violations.
-fn finds(text: &str, expected: &[&str]) {
+fn assert_violations(text: &str, expected: &[&str]) {
     let verdict = check(text);
     let found: Vec<_> = verdict.violations().map(|(name, _)| name).collect();
     assert_eq!(found, expected, "{verdict}");
@@ -32,24 +31,24 @@ fn a_clean_history_has_no_findings() {
 {"process":0,"outcome":"ok","send":["x",0,1]}
 {"process":0,"outcome":"ok","send":["x",1,2]}
 {"process":1,"outcome":"ok","poll":[["x",[[0,1],[1,2]]]]}"#;
-    finds(text, &[]);
+    assert_violations(text, &[]);
     let history = history::read(text.as_bytes()).unwrap();
     let verdict = history::check(&history, FinalRead::Complete);
-    assert_eq!(verdict.verdict, Judgement::Pass);
+    assert_eq!(verdict.verdict, VerdictKind::Pass);
     assert_eq!((verdict.acknowledged, verdict.values_read), (2, 2));
 }
 
 #[test]
-fn nothing_broken_without_a_final_read_is_unknown() {
-    assert_eq!(check(FOUR_SENDS).verdict, Judgement::Unknown);
+fn a_clean_history_without_a_final_read_is_unknown() {
+    assert_eq!(check(FOUR_SENDS).verdict, VerdictKind::Unknown);
     assert_eq!(history::check(&history::History::new(), FinalRead::Complete).verdict, {
-        Judgement::Unknown
+        VerdictKind::Unknown
     });
 }
 
 #[test]
 fn two_values_at_one_offset_are_inconsistent() {
-    finds(
+    assert_violations(
         r#"{"process":0,"outcome":"ok","send":["x",0,1]}
 {"process":1,"outcome":"ok","poll":[["x",[[0,2]]]]}
 {"process":2,"outcome":"info","send":["x",null,2]}"#,
@@ -59,7 +58,7 @@ fn two_values_at_one_offset_are_inconsistent() {
 
 #[test]
 fn a_failed_send_that_is_read_is_an_aborted_read() {
-    finds(
+    assert_violations(
         r#"{"process":0,"outcome":"fail","transaction":[{"send":["x",null,2]},{"send":["y",null,3]}]}
 {"process":1,"outcome":"ok","poll":[["x",[[0,2]]]]}"#,
         &["aborted_read"],
@@ -73,26 +72,26 @@ fn acknowledged_records_below_the_highest_read_are_lost() {
 {"process":0,"outcome":"ok","send":["x",1,2]}
 {"process":0,"outcome":"ok","send":["x",2,3]}
 {"process":1,"outcome":"ok","poll":[["x",[[2,3]]]]}"#;
-    finds(text, &["lost"]);
+    assert_violations(text, &["lost"]);
     assert_eq!(check(text).lost.count, 2);
 }
 
 #[test]
-fn a_tail_that_nobody_read_is_lost_only_after_a_final_read() {
+fn an_unread_log_tail_is_lost_only_after_a_final_read() {
     let text = r#"
 {"process":0,"outcome":"ok","send":["x",0,1]}
 {"process":0,"outcome":"ok","send":["x",1,2]}
 {"process":1,"outcome":"ok","poll":[["x",[[0,1]]]]}"#;
-    finds(text, &[]);
+    assert_violations(text, &[]);
     assert_eq!(check(text).unseen.count, 1);
     let history = history::read(text.as_bytes()).unwrap();
     let verdict = history::check(&history, FinalRead::Complete);
-    assert_eq!((verdict.verdict, verdict.lost.count), (Judgement::Fail, 1));
+    assert_eq!((verdict.verdict, verdict.lost.count), (VerdictKind::Fail, 1));
 }
 
 #[test]
-fn a_transaction_seen_in_part_must_be_there_in_whole() {
-    finds(
+fn missing_records_of_a_partly_read_transaction_are_lost() {
+    assert_violations(
         r#"{"process":0,"outcome":"info","transaction":[{"send":["x",0,1]},{"send":["y",0,9]}]}
 {"process":1,"outcome":"ok","poll":[["y",[[0,9]]]]}
 {"process":2,"outcome":"ok","send":["x",1,2]}
@@ -106,9 +105,9 @@ fn a_send_of_unknown_outcome_that_is_never_seen_is_not_lost() {
     let text = r#"{"process":0,"outcome":"info","send":["x",0,1]}
 {"process":2,"outcome":"ok","send":["x",1,2]}
 {"process":1,"outcome":"ok","poll":[["x",[[1,2]]]]}"#;
-    finds(text, &[]);
+    assert_violations(text, &[]);
     let history = history::read(text.as_bytes()).unwrap();
-    assert_eq!(history::check(&history, FinalRead::Complete).verdict, Judgement::Pass);
+    assert_eq!(history::check(&history, FinalRead::Complete).verdict, VerdictKind::Pass);
 }
 
 #[test]
@@ -119,28 +118,28 @@ fn a_value_at_two_offsets_is_duplicated() {
 }
 
 #[test]
-fn an_acknowledgement_that_names_another_offset_than_the_log_is_found() {
+fn an_acknowledgement_with_the_wrong_offset_is_detected() {
     let text = r#"{"process":0,"outcome":"ok","send":["x",5,1]}
 {"process":1,"outcome":"ok","poll":[["x",[[0,1]]]]}"#;
     assert_eq!(check(text).duplicated.count, 1);
 }
 
 #[test]
-fn a_value_that_nobody_sent_is_a_phantom() {
-    finds(r#"{"process":1,"outcome":"ok","poll":[["x",[[0,1]]]]}"#, &["phantom"]);
+fn a_value_that_was_never_sent_is_a_phantom() {
+    assert_violations(r#"{"process":1,"outcome":"ok","poll":[["x",[[0,1]]]]}"#, &["phantom"]);
 }
 
 #[test]
-fn a_poll_that_jumps_skips() {
-    finds(
+fn a_poll_that_omits_offsets_is_reported_as_skipped() {
+    assert_violations(
         &four_sends_and(r#"{"process":0,"outcome":"ok","poll":[["x",[[1,1],[4,4]]]]}"#),
         &["lost", "skipped"],
     );
 }
 
 #[test]
-fn a_poll_that_goes_back_is_reordered() {
-    finds(
+fn a_poll_with_decreasing_offsets_is_reported_as_reordered() {
+    assert_violations(
         &four_sends_and(
             r#"{"process":1,"outcome":"ok","poll":[["x",[[1,1],[2,2],[3,3]]]]}
 {"process":0,"outcome":"ok","poll":[["x",[[3,3],[1,1]]]]}"#,
@@ -152,40 +151,40 @@ fn a_poll_that_goes_back_is_reordered() {
 const READ_ALL: &str = r#"{"process":8,"outcome":"ok","poll":[["x",[[1,1],[2,2],[3,3],[4,4]]]]}"#;
 
 #[test]
-fn polls_of_one_process_may_not_jump_or_go_back_between_operations() {
+fn a_consumer_must_not_skip_or_rewind_between_polls() {
     let jump = format!(
         r#"{READ_ALL}
 {{"process":0,"outcome":"ok","poll":[["x",[[1,1],[2,2]]]]}}
 {{"process":0,"outcome":"ok","poll":[["x",[[4,4]]]]}}"#
     );
-    finds(&four_sends_and(&jump), &["skipped"]);
+    assert_violations(&four_sends_and(&jump), &["skipped"]);
     let back = format!(
         r#"{READ_ALL}
 {{"process":0,"outcome":"ok","poll":[["x",[[1,1],[2,2]]]]}}
 {{"process":0,"outcome":"ok","poll":[["x",[[2,2],[3,3],[4,4]]]]}}"#
     );
-    finds(&four_sends_and(&back), &["reordered"]);
+    assert_violations(&four_sends_and(&back), &["reordered"]);
 }
 
 #[test]
-fn a_new_assignment_starts_over() {
+fn a_new_assignment_resets_the_expected_consumer_position() {
     let text = format!(
         r#"{READ_ALL}
 {{"process":8,"outcome":"ok","assign":[]}}
 {READ_ALL}"#
     );
-    finds(&four_sends_and(&text), &[]);
+    assert_violations(&four_sends_and(&text), &[]);
     let kept = format!(
         r#"{READ_ALL}
 {{"process":8,"outcome":"ok","assign":["x"]}}
 {READ_ALL}"#
     );
-    finds(&four_sends_and(&kept), &["reordered"]);
+    assert_violations(&four_sends_and(&kept), &["reordered"]);
 }
 
 #[test]
-fn a_rebalance_excuses_the_order_of_its_keys() {
-    finds(
+fn out_of_order_reads_are_allowed_on_rebalanced_partitions() {
+    assert_violations(
         &four_sends_and(
             r#"{"process":0,"outcome":"ok","poll":[["x",[[3,3],[1,1],[2,2],[4,4]]]],"rebalanced":["x"]}"#,
         ),
@@ -194,19 +193,19 @@ fn a_rebalance_excuses_the_order_of_its_keys() {
 }
 
 #[test]
-fn redelivery_to_a_group_is_counted_apart() {
+fn redelivery_to_a_group_is_counted_but_is_not_a_violation() {
     let text = format!(
         r#"{{"process":8,"outcome":"ok","subscribe":["x"]}}
 {READ_ALL}
 {{"process":8,"outcome":"ok","poll":[["x",[[3,3],[4,4]]]]}}"#
     );
-    finds(&four_sends_and(&text), &[]);
+    assert_violations(&four_sends_and(&text), &[]);
     assert_eq!(check(&four_sends_and(&text)).redelivered.count, 1);
 }
 
 #[test]
 fn a_later_send_before_an_earlier_one_is_reordered() {
-    finds(
+    assert_violations(
         r#"{"process":0,"outcome":"ok","transaction":[{"send":["x",3,3]},{"send":["x",4,4]}]}
 {"process":0,"outcome":"ok","transaction":[{"send":["x",1,1]},{"send":["x",2,2]}]}"#,
         &["reordered"],
@@ -214,16 +213,16 @@ fn a_later_send_before_an_earlier_one_is_reordered() {
 }
 
 #[test]
-fn a_circle_of_writes_is_named_and_allowed() {
+fn a_write_cycle_is_reported_but_is_not_a_violation() {
     let text = r#"{"process":0,"outcome":"ok","transaction":[{"send":["x",0,1]},{"send":["y",1,1]}]}
 {"process":1,"outcome":"ok","transaction":[{"send":["x",1,2]},{"send":["y",0,2]}]}"#;
-    finds(text, &[]);
+    assert_violations(text, &[]);
     assert_eq!(check(text).write_cycle.count, 1);
 }
 
 #[test]
 fn transactions_that_read_each_other_are_circular() {
-    finds(
+    assert_violations(
         r#"{"process":0,"outcome":"ok","transaction":[{"send":["x",0,1]},{"poll":[["y",[[0,2]]]]}]}
 {"process":1,"outcome":"ok","transaction":[{"send":["y",0,2]},{"poll":[["x",[[0,1]]]]}]}"#,
         &["circular"],
@@ -231,8 +230,8 @@ fn transactions_that_read_each_other_are_circular() {
 }
 
 #[test]
-fn a_transaction_that_reads_itself_is_found() {
-    finds(
+fn a_transaction_that_reads_its_own_write_is_a_precommitted_read() {
+    assert_violations(
         r#"{"process":0,"outcome":"ok","transaction":[{"send":["x",0,1]},{"poll":[["x",[[0,1]]]]}]}"#,
         &["precommitted_read"],
     );
@@ -240,7 +239,7 @@ fn a_transaction_that_reads_itself_is_found() {
 
 #[test]
 fn holes_in_the_offsets_are_legal() {
-    finds(
+    assert_violations(
         r#"{"process":0,"outcome":"ok","send":["x",0,1]}
 {"process":0,"outcome":"ok","send":["x",7,2]}
 {"process":1,"outcome":"ok","poll":[["x",[[0,1],[7,2]]]]}"#,
@@ -249,7 +248,7 @@ fn holes_in_the_offsets_are_legal() {
 }
 
 #[test]
-fn the_file_form_gives_back_what_was_written() {
+fn a_history_round_trips_through_its_file_format() {
     let text = four_sends_and(
         r#"{"process":0,"outcome":"ok","poll":[["x",[[3,3],[1,1]]]],"rebalanced":["x"]}
 {"process":0,"outcome":"info","transaction":[{"send":["x",null,9]},{"poll":[["y",[]]]}]}
@@ -271,7 +270,7 @@ fn the_file_form_gives_back_what_was_written() {
 }
 
 #[test]
-fn a_malformed_line_is_named() {
+fn a_parse_error_includes_the_line_number() {
     let error = history::read("\n{\"process\":0}\n".as_bytes()).unwrap_err().to_string();
     assert!(error.contains("line 2"), "{error}");
 }
@@ -283,8 +282,8 @@ fn only_read_uncommitted_may_see_aborted_records() {
 {"process":0,"outcome":"ok","send":["x",3,3]}
 {"process":1,"outcome":"ok","poll_uncommitted":[["x",[[0,1],[1,2],[3,3]]]]}
 {"process":2,"outcome":"ok","poll":[["x",[[0,1],[3,3]]]]}"#;
-    finds(text, &[]);
-    finds(&text.replace("poll_uncommitted", "poll"), &["aborted_read", "skipped"]);
+    assert_violations(text, &[]);
+    assert_violations(&text.replace("poll_uncommitted", "poll"), &["aborted_read", "skipped"]);
 }
 
 #[test]
@@ -296,7 +295,7 @@ fn read_uncommitted_must_agree_with_the_log() {
         ("[4,7]", &["phantom", "inconsistent"]),
     ] {
         let poll = r#"{"process":1,"outcome":"ok","poll_uncommitted":[["x",[RECORDS]]]}"#;
-        finds(&four_sends_and(&poll.replace("RECORDS", records)), expected);
+        assert_violations(&four_sends_and(&poll.replace("RECORDS", records)), expected);
     }
 }
 
@@ -304,16 +303,16 @@ fn read_uncommitted_must_agree_with_the_log() {
 fn a_failed_commit_may_be_read_but_not_before_it_was_requested() {
     let text = r#"{"process":0,"outcome":"fail","transaction":[{"send":["x",0,1]},{"commit":50}]}
 {"process":1,"outcome":"ok","poll":[["x",[[0,1]]]],"received_us":60}"#;
-    finds(text, &[]);
+    assert_violations(text, &[]);
     assert_eq!(check(text).unknown, 1);
-    finds(&text.replace("60", "40"), &["precommitted_read"]);
+    assert_violations(&text.replace("60", "40"), &["precommitted_read"]);
 }
 
 #[test]
-fn a_transaction_must_be_whole_only_in_the_final_read() {
+fn transaction_atomicity_is_required_only_in_the_final_read() {
     let text = r#"{"process":0,"outcome":"info","transaction":[{"send":["x",0,1]},{"send":["y",0,2]},{"commit":5}]}
 {"process":1,"outcome":"ok","poll":[["x",[[0,1]]]]}"#;
-    finds(text, &[]);
+    assert_violations(text, &[]);
     let history = history::read(text.as_bytes()).unwrap();
     assert_eq!(history::check(&history, FinalRead::Complete).lost.count, 1);
 }
@@ -323,11 +322,11 @@ fn a_fenced_producer_must_not_commit() {
     let text = r#"{"process":0,"outcome":"ok","init":["a",{"from_us":10,"to_us":20}]}
 {"process":0,"outcome":"ok","transaction":[{"send":["x",0,1]},{"commit":50}]}
 {"process":1,"outcome":"ok","init":["a",{"from_us":30,"to_us":40}]}"#;
-    finds(text, &["fenced_commit"]);
+    assert_violations(text, &["fenced_commit"]);
     // The first producer's commit is not a violation if the second producer's initialization
     // overlaps in time with the first producer's initialization, or with that commit.
-    finds(&text.replace("30", "15"), &[]);
-    finds(&text.replace("40", "55"), &[]);
+    assert_violations(&text.replace("30", "15"), &[]);
+    assert_violations(&text.replace("40", "55"), &[]);
 }
 
 #[test]
@@ -350,7 +349,7 @@ fn the_last_stable_offset_never_falls_and_reaches_the_end() {
     let text = r#"{"process":0,"outcome":"ok","stable_offset":["x",7,{"from_us":10,"to_us":20}]}
 {"process":1,"outcome":"ok","stable_offset":["x",6,{"from_us":15,"to_us":40}]}
 {"process":1,"outcome":"ok","settled":{"key":"x","stable":9,"end":9}}"#;
-    finds(text, &[]);
-    finds(&text.replace("15", "30"), &["stable_offset_regression"]);
-    finds(&text.replacen('9', "8", 1), &["hanging_transaction"]);
+    assert_violations(text, &[]);
+    assert_violations(&text.replace("15", "30"), &["stable_offset_regression"]);
+    assert_violations(&text.replacen('9', "8", 1), &["hanging_transaction"]);
 }

@@ -2,7 +2,7 @@
 //! a valid history, and find every anomaly that is injected into one.
 
 use history::{
-    Action, FinalRead, History, Judgement, Operation, Outcome, Poll, Send, Verdict, check,
+    Action, FinalRead, History, Operation, Outcome, Poll, Send, Verdict, VerdictKind, check,
 };
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -24,9 +24,10 @@ fn operation(process: u32, outcome: Outcome, action: Action) -> Operation {
 
 /// Generates client operations without anomalies: producers send in round-robin order, then each
 /// consumer reads everything in polls of random size.
-fn clean(random: &mut StdRng) -> History {
+fn clean_history(random: &mut StdRng) -> History {
     let mut history = History::new();
-    let keys: Vec<u32> = (0..KEYS).map(|key| history.key(&format!("orders-{key}"))).collect();
+    let keys: Vec<u32> =
+        (0..KEYS).map(|key| history.partition_key(&format!("orders-{key}"))).collect();
     for offset in 0..RECORDS_PER_KEY {
         for key in &keys {
             let send = Send { key: *key, offset: Some(offset), value: value_at(*key, offset) };
@@ -55,7 +56,7 @@ fn clean(random: &mut StdRng) -> History {
 }
 
 /// The records that each poll returned for this partition.
-fn records_of(history: &mut History, key: u32) -> impl Iterator<Item = &mut Vec<(i64, u64)>> {
+fn polled_records(history: &mut History, key: u32) -> impl Iterator<Item = &mut Vec<(i64, u64)>> {
     history.operations_mut().iter_mut().flat_map(move |operation| {
         let polls = match &mut operation.action {
             Action::Poll(polls) => polls.as_mut_slice(),
@@ -65,7 +66,7 @@ fn records_of(history: &mut History, key: u32) -> impl Iterator<Item = &mut Vec<
     })
 }
 
-fn send_of(history: &mut History, value: u64) -> &mut Operation {
+fn find_send(history: &mut History, value: u64) -> &mut Operation {
     history
         .operations_mut()
         .iter_mut()
@@ -73,28 +74,28 @@ fn send_of(history: &mut History, value: u64) -> &mut Operation {
         .unwrap()
 }
 
-fn anywhere(random: &mut StdRng) -> (u32, i64) {
+fn random_record_position(random: &mut StdRng) -> (u32, i64) {
     (random.random_range(0..KEYS), random.random_range(1..RECORDS_PER_KEY - 1))
 }
 
-type Plant = fn(&mut History, &mut StdRng);
-type Found = fn(&Verdict) -> u64;
+type InjectAnomaly = fn(&mut History, &mut StdRng);
+type CountFindings = fn(&Verdict) -> u64;
 
 /// Simulates a lost record by removing an acknowledged record from every poll.
-fn lose(history: &mut History, random: &mut StdRng) {
-    let (key, offset) = anywhere(random);
-    records_of(history, key).for_each(|records| records.retain(|record| record.0 != offset));
+fn lose_record(history: &mut History, random: &mut StdRng) {
+    let (key, offset) = random_record_position(random);
+    polled_records(history, key).for_each(|records| records.retain(|record| record.0 != offset));
 }
 
 /// Simulates log truncation by removing a partition's last acknowledged records from every poll.
-fn lose_the_tail(history: &mut History, random: &mut StdRng) {
-    let (key, offset) = anywhere(random);
-    records_of(history, key).for_each(|records| records.retain(|record| record.0 < offset));
+fn truncate_log_tail(history: &mut History, random: &mut StdRng) {
+    let (key, offset) = random_record_position(random);
+    polled_records(history, key).for_each(|records| records.retain(|record| record.0 < offset));
 }
 
 /// Removes a partition's first records from the end-of-run read, although other consumers saw them.
-fn lose_what_was_read(history: &mut History, random: &mut StdRng) {
-    let (key, offset) = anywhere(random);
+fn lose_previously_read_records(history: &mut History, random: &mut StdRng) {
+    let (key, offset) = random_record_position(random);
     let last = FIRST_READER + READERS - 1;
     for operation in history.operations_mut().iter_mut().filter(|it| it.process == last) {
         let Action::Poll(polls) = &mut operation.action else { continue };
@@ -106,20 +107,20 @@ fn lose_what_was_read(history: &mut History, random: &mut StdRng) {
 
 /// Simulates a leader change that overwrites an acknowledged record: every poll returns a different
 /// record at that offset.
-fn replace(history: &mut History, random: &mut StdRng) {
-    let (key, offset) = anywhere(random);
+fn overwrite_record(history: &mut History, random: &mut StdRng) {
+    let (key, offset) = random_record_position(random);
     let other = Send { key, offset: None, value: 1_000_000 };
     history.push(operation(50, Outcome::Info, Action::Send(other)));
-    for record in records_of(history, key).flatten().filter(|record| record.0 == offset) {
+    for record in polled_records(history, key).flatten().filter(|record| record.0 == offset) {
         record.1 = other.value;
     }
 }
 
 /// Simulates a producer retry that appends a record twice.
-fn duplicate(history: &mut History, random: &mut StdRng) {
-    let (key, _) = anywhere(random);
+fn duplicate_record(history: &mut History, random: &mut StdRng) {
+    let (key, _) = random_record_position(random);
     let offset = random.random_range(0..RECORDS_PER_KEY);
-    for records in records_of(history, key) {
+    for records in polled_records(history, key) {
         if records.last().is_some_and(|record| record.0 == RECORDS_PER_KEY - 1) {
             records.push((RECORDS_PER_KEY, value_at(key, offset)));
         }
@@ -127,14 +128,14 @@ fn duplicate(history: &mut History, random: &mut StdRng) {
 }
 
 /// Makes one consumer skip a record that the other consumers read.
-fn skip_one(history: &mut History, random: &mut StdRng) {
-    skip_in(READERS, history, random);
+fn skip_record(history: &mut History, random: &mut StdRng) {
+    skip_record_in_one_of(READERS, history, random);
 }
 
 /// Makes one of the first `readers` consumers skip a record. The record also counts as lost if that
 /// consumer is the one that reads the topic back at the end.
-fn skip_in(readers: u32, history: &mut History, random: &mut StdRng) {
-    let (key, offset) = anywhere(random);
+fn skip_record_in_one_of(readers: u32, history: &mut History, random: &mut StdRng) {
+    let (key, offset) = random_record_position(random);
     let reader = FIRST_READER + random.random_range(0..readers);
     history.operations_mut().retain_mut(|operation| {
         if let Action::Poll(polls) = &mut operation.action
@@ -148,8 +149,8 @@ fn skip_in(readers: u32, history: &mut History, random: &mut StdRng) {
 }
 
 /// Makes one consumer receive three records a second time.
-fn read_again(history: &mut History, random: &mut StdRng) {
-    let (key, _) = anywhere(random);
+fn redeliver_records(history: &mut History, random: &mut StdRng) {
+    let (key, _) = random_record_position(random);
     let reader = FIRST_READER + random.random_range(0..READERS);
     let mut polls: Vec<_> = history
         .operations_mut()
@@ -167,16 +168,16 @@ fn read_again(history: &mut History, random: &mut StdRng) {
 }
 
 /// Simulates an aborted read: consumers receive a record whose send definitely failed.
-fn abort(history: &mut History, random: &mut StdRng) {
-    let (key, offset) = anywhere(random);
-    send_of(history, value_at(key, offset)).outcome = Outcome::Fail;
+fn fail_consumed_send(history: &mut History, random: &mut StdRng) {
+    let (key, offset) = random_record_position(random);
+    find_send(history, value_at(key, offset)).outcome = Outcome::Fail;
 }
 
 /// Swaps two adjacent records in every consumer's polls, but leaves their acknowledged offsets
 /// unchanged.
-fn swap(history: &mut History, random: &mut StdRng) {
-    let (key, offset) = anywhere(random);
-    for record in records_of(history, key).flatten() {
+fn swap_adjacent_records(history: &mut History, random: &mut StdRng) {
+    let (key, offset) = random_record_position(random);
+    for record in polled_records(history, key).flatten() {
         if record.0 == offset {
             record.1 = value_at(key, offset + 1);
         } else if record.0 == offset + 1 {
@@ -187,7 +188,7 @@ fn swap(history: &mut History, random: &mut StdRng) {
 
 /// Swaps two records of one producer, both in the log and in the acknowledgements, so that they are
 /// stored out of send order.
-fn reorder(history: &mut History, random: &mut StdRng) {
+fn reorder_sends(history: &mut History, random: &mut StdRng) {
     let key = random.random_range(0..KEYS);
     let early = random.random_range(0..RECORDS_PER_KEY - PRODUCERS);
     let late = early + PRODUCERS;
@@ -220,8 +221,8 @@ fn reorder(history: &mut History, random: &mut StdRng) {
 }
 
 /// Makes consumers read a record that was never produced.
-fn invent(history: &mut History, random: &mut StdRng) {
-    let (key, offset) = anywhere(random);
+fn insert_phantom_record(history: &mut History, random: &mut StdRng) {
+    let (key, offset) = random_record_position(random);
     let reader = FIRST_READER + random.random_range(0..READERS);
     for operation in history.operations_mut().iter_mut().filter(|o| o.process == reader) {
         let Action::Poll(polls) = &mut operation.action else { continue };
@@ -233,25 +234,25 @@ fn invent(history: &mut History, random: &mut StdRng) {
 }
 
 /// Moves a record to a partition other than the one for which it was acknowledged.
-fn misplace(history: &mut History, random: &mut StdRng) {
-    let (key, offset) = anywhere(random);
-    lose_at(history, key, offset);
+fn move_to_wrong_partition(history: &mut History, random: &mut StdRng) {
+    let (key, offset) = random_record_position(random);
+    lose_record_at(history, key, offset);
     let other = (key + 1) % KEYS;
-    for records in records_of(history, other) {
+    for records in polled_records(history, other) {
         if records.last().is_some_and(|record| record.0 == RECORDS_PER_KEY - 1) {
             records.push((RECORDS_PER_KEY, value_at(key, offset)));
         }
     }
 }
 
-fn lose_at(history: &mut History, key: u32, offset: i64) {
-    records_of(history, key).for_each(|records| records.retain(|record| record.0 != offset));
+fn lose_record_at(history: &mut History, key: u32, offset: i64) {
+    polled_records(history, key).for_each(|records| records.retain(|record| record.0 != offset));
 }
 
 /// Changes one acknowledgement so that it reports the wrong offset.
-fn lie_about_the_offset(history: &mut History, random: &mut StdRng) {
-    let (key, offset) = anywhere(random);
-    let Action::Send(send) = &mut send_of(history, value_at(key, offset)).action else {
+fn ack_wrong_offset(history: &mut History, random: &mut StdRng) {
+    let (key, offset) = random_record_position(random);
+    let Action::Send(send) = &mut find_send(history, value_at(key, offset)).action else {
         unreachable!()
     };
     send.offset = Some(offset + random.random_range(1..20));
@@ -259,14 +260,14 @@ fn lie_about_the_offset(history: &mut History, random: &mut StdRng) {
 
 /// Appends a record that was never produced after a partition's last record.
 fn append_a_phantom(history: &mut History, random: &mut StdRng) {
-    let (key, _) = anywhere(random);
-    records_of(history, key).last().unwrap().push((RECORDS_PER_KEY, 7_777_777));
+    let (key, _) = random_record_position(random);
+    polled_records(history, key).last().unwrap().push((RECORDS_PER_KEY, 7_777_777));
 }
 
 /// Simulates a rebalance after which a partition's new consumer starts `distance` offsets past the
 /// previous consumer's position.
-fn hand_over(history: &mut History, random: &mut StdRng, distance: i64) {
-    let (key, offset) = anywhere(random);
+fn rebalance_with_offset_jump(history: &mut History, random: &mut StdRng, distance: i64) {
+    let (key, offset) = random_record_position(random);
     for (member, offsets) in [(60, 0..offset), (61, offset + distance..RECORDS_PER_KEY)] {
         let records = offsets.map(|it| (it, value_at(key, it))).collect();
         let poll = Poll { key, rebalanced: false, received_us: None, records };
@@ -277,39 +278,39 @@ fn hand_over(history: &mut History, random: &mut StdRng, distance: i64) {
 
 /// Simulates retention by deleting a partition's first records. The last `excess` deleted records
 /// are at or above the reported log start offset, so they must count as lost.
-fn expire(history: &mut History, random: &mut StdRng, excess: i64) {
-    let (key, offset) = anywhere(random);
-    records_of(history, key).for_each(|records| records.retain(|record| record.0 >= offset));
+fn delete_by_retention(history: &mut History, random: &mut StdRng, excess: i64) {
+    let (key, offset) = random_record_position(random);
+    polled_records(history, key).for_each(|records| records.retain(|record| record.0 >= offset));
     history.push(operation(70, Outcome::Ok, Action::LogStart(key, offset - excess)));
 }
 
-const FAULTS: [(&str, Plant, Found); 13] = [
-    ("lose", lose, |verdict| verdict.lost.count),
-    ("lose the tail", lose_the_tail, |verdict| verdict.lost.count),
-    ("lose what was read", lose_what_was_read, |verdict| verdict.lost.count),
-    ("replace", replace, |verdict| verdict.lost.count.min(verdict.inconsistent.count)),
-    ("duplicate", duplicate, |verdict| verdict.duplicated.count),
-    ("skip one", skip_one, |verdict| verdict.skipped.count),
-    ("read again", read_again, |verdict| verdict.reordered.count),
-    ("abort", abort, |verdict| verdict.aborted_read.count),
-    ("swap", swap, |verdict| verdict.inconsistent.count),
-    ("reorder", reorder, |verdict| verdict.reordered.count),
-    ("invent", invent, |verdict| verdict.phantom.count),
-    ("misplace", misplace, |verdict| verdict.lost.count.min(verdict.phantom.count)),
-    ("lie about the offset", lie_about_the_offset, |verdict| verdict.inconsistent.count),
+const FAULTS: [(&str, InjectAnomaly, CountFindings); 13] = [
+    ("lose", lose_record, |verdict| verdict.lost.count),
+    ("lose the tail", truncate_log_tail, |verdict| verdict.lost.count),
+    ("lose what was read", lose_previously_read_records, |verdict| verdict.lost.count),
+    ("replace", overwrite_record, |verdict| verdict.lost.count.min(verdict.inconsistent.count)),
+    ("duplicate", duplicate_record, |verdict| verdict.duplicated.count),
+    ("skip one", skip_record, |verdict| verdict.skipped.count),
+    ("read again", redeliver_records, |verdict| verdict.reordered.count),
+    ("abort", fail_consumed_send, |verdict| verdict.aborted_read.count),
+    ("swap", swap_adjacent_records, |verdict| verdict.inconsistent.count),
+    ("reorder", reorder_sends, |verdict| verdict.reordered.count),
+    ("invent", insert_phantom_record, |verdict| verdict.phantom.count),
+    ("misplace", move_to_wrong_partition, |verdict| verdict.lost.count.min(verdict.phantom.count)),
+    ("lie about the offset", ack_wrong_offset, |verdict| verdict.inconsistent.count),
 ];
 
 #[test]
 fn every_planted_fault_is_found_and_clean_histories_pass() {
     for seed in 0..ROUNDS {
-        let verdict = check(&clean(&mut StdRng::seed_from_u64(seed)), FinalRead::Complete);
-        assert_eq!(verdict.verdict, Judgement::Pass, "false alarm, seed {seed}: {verdict}");
+        let verdict = check(&clean_history(&mut StdRng::seed_from_u64(seed)), FinalRead::Complete);
+        assert_eq!(verdict.verdict, VerdictKind::Pass, "false alarm, seed {seed}: {verdict}");
         for (name, plant, found) in FAULTS {
             let mut random = StdRng::seed_from_u64(seed);
-            let mut history = clean(&mut random);
+            let mut history = clean_history(&mut random);
             plant(&mut history, &mut random);
             let verdict = check(&history, FinalRead::Complete);
-            assert_eq!(verdict.verdict, Judgement::Fail, "{name}, seed {seed}: {verdict}");
+            assert_eq!(verdict.verdict, VerdictKind::Fail, "{name}, seed {seed}: {verdict}");
             assert!(found(&verdict) > 0, "{name} was taken for something else: {verdict}");
         }
     }
@@ -320,7 +321,7 @@ fn most_planted_faults_are_found_without_a_final_read_too() {
     let not_without = ["lose the tail", "lose what was read"];
     for (name, plant, found) in FAULTS.into_iter().filter(|fault| !not_without.contains(&fault.0)) {
         let mut random = StdRng::seed_from_u64(7);
-        let mut history = clean(&mut random);
+        let mut history = clean_history(&mut random);
         plant(&mut history, &mut random);
         let verdict = check(&history, FinalRead::Partial);
         assert!(found(&verdict) > 0, "{name}: {verdict}");
@@ -328,33 +329,33 @@ fn most_planted_faults_are_found_without_a_final_read_too() {
 }
 
 #[test]
-fn these_anomalies_give_their_findings_and_no_others() {
-    let cases: [(Plant, &[&str]); 18] = [
-        (lose, &["lost"]),
-        (lose_the_tail, &["lost"]),
-        (lose_what_was_read, &["lost"]),
-        (duplicate, &["duplicated"]),
-        (|history, random| skip_in(READERS - 1, history, random), &["skipped"]),
-        (read_again, &["reordered"]),
-        (reorder, &["reordered"]),
-        (swap, &["inconsistent"]),
-        (lie_about_the_offset, &["inconsistent"]),
-        (abort, &["aborted_read"]),
+fn each_anomaly_produces_exactly_its_expected_findings() {
+    let cases: [(InjectAnomaly, &[&str]); 18] = [
+        (lose_record, &["lost"]),
+        (truncate_log_tail, &["lost"]),
+        (lose_previously_read_records, &["lost"]),
+        (duplicate_record, &["duplicated"]),
+        (|history, random| skip_record_in_one_of(READERS - 1, history, random), &["skipped"]),
+        (redeliver_records, &["reordered"]),
+        (reorder_sends, &["reordered"]),
+        (swap_adjacent_records, &["inconsistent"]),
+        (ack_wrong_offset, &["inconsistent"]),
+        (fail_consumed_send, &["aborted_read"]),
         (append_a_phantom, &["phantom"]),
-        (|history, random| hand_over(history, random, 1), &["skipped"]),
-        (|history, random| expire(history, random, 1), &["lost"]),
+        (|history, random| rebalance_with_offset_jump(history, random, 1), &["skipped"]),
+        (|history, random| delete_by_retention(history, random, 1), &["lost"]),
         // Each of these mutations causes two kinds of anomaly.
-        (replace, &["lost", "inconsistent"]),
-        (misplace, &["lost", "phantom"]),
+        (overwrite_record, &["lost", "inconsistent"]),
+        (move_to_wrong_partition, &["lost", "phantom"]),
         // These mutations are legal, so the checker must report nothing.
-        (|history, random| hand_over(history, random, 0), &[]),
-        (|history, random| hand_over(history, random, -1), &[]),
-        (|history, random| expire(history, random, 0), &[]),
+        (|history, random| rebalance_with_offset_jump(history, random, 0), &[]),
+        (|history, random| rebalance_with_offset_jump(history, random, -1), &[]),
+        (|history, random| delete_by_retention(history, random, 0), &[]),
     ];
     for (case, (plant, expected)) in cases.into_iter().enumerate() {
         for seed in 0..10 {
             let mut random = StdRng::seed_from_u64(seed);
-            let mut history = clean(&mut random);
+            let mut history = clean_history(&mut random);
             plant(&mut history, &mut random);
             let verdict = check(&history, FinalRead::Complete);
             let found: Vec<&str> = verdict.violations().map(|(name, _)| name).collect();

@@ -45,17 +45,21 @@ const SYNCED: &CStr = c"user.synced";
 /// The maximum number of decimal digits in a `u64` file length.
 const DIGITS_MAX: usize = 20;
 
-struct Disk {
+struct FaultyDisk {
     below: PathBuf,
     trouble: PathBuf,
     met: PathBuf,
 }
 
-static DISK: LazyLock<Option<Disk>> = LazyLock::new(|| {
+static DISK: LazyLock<Option<FaultyDisk>> = LazyLock::new(|| {
     let trouble: PathBuf = std::env::var_os("DISK_FAULTS_FILE")?.into();
     let mut met = trouble.clone().into_os_string();
     met.push(".met");
-    Some(Disk { below: std::env::var_os("DISK_FAULTS_BELOW")?.into(), trouble, met: met.into() })
+    Some(FaultyDisk {
+        below: std::env::var_os("DISK_FAULTS_BELOW")?.into(),
+        trouble,
+        met: met.into(),
+    })
 });
 
 /// The kinds of call that a fault can affect.
@@ -65,21 +69,22 @@ enum Operation {
     Sync,
 }
 
-impl Disk {
+impl FaultyDisk {
     /// Returns the disk that is under fault injection if `descriptor` refers to a file on that
     /// disk, and `None` otherwise.
-    fn of(descriptor: c_int) -> Option<&'static Self> {
+    fn for_descriptor(descriptor: c_int) -> Option<&'static Self> {
         let disk = DISK.as_ref()?;
         // Skip sockets and pipes first: the `readlink` below costs more than a socket write.
-        if !matches!(status(descriptor)?.st_mode & libc::S_IFMT, libc::S_IFREG | libc::S_IFDIR) {
+        if !matches!(file_status(descriptor)?.st_mode & libc::S_IFMT, libc::S_IFREG | libc::S_IFDIR)
+        {
             return None;
         }
         let path = std::fs::read_link(format!("/proc/self/fd/{descriptor}")).ok()?;
         path.starts_with(&disk.below).then_some(disk)
     }
 
-    /// Applies the current fault: sleeps for a slow disk, or returns the errno to fail with.
-    fn meet(&self, operation: Operation) -> Result<(), c_int> {
+    /// Sleeps for a slow disk, or returns the errno to fail with.
+    fn apply_fault(&self, operation: Operation) -> Result<(), c_int> {
         let trouble = std::fs::read_to_string(&self.trouble).unwrap_or_default();
         let mut words = trouble.split_whitespace();
         let error = match (words.next(), operation) {
@@ -108,18 +113,18 @@ impl Disk {
     }
 }
 
-fn status(descriptor: c_int) -> Option<libc::stat64> {
+fn file_status(descriptor: c_int) -> Option<libc::stat64> {
     let mut status = MaybeUninit::<libc::stat64>::uninit();
     // SAFETY: `fstat64` has initialized `status` if it returns 0.
     unsafe { (libc::fstat64(descriptor, status.as_mut_ptr()) == 0).then(|| status.assume_init()) }
 }
 
-fn length(descriptor: c_int) -> Option<u64> {
-    let status = status(descriptor)?;
+fn file_length(descriptor: c_int) -> Option<u64> {
+    let status = file_status(descriptor)?;
     (status.st_mode & libc::S_IFMT == libc::S_IFREG).then_some(status.st_size as u64)
 }
 
-fn synced(descriptor: c_int) -> Option<u64> {
+fn synced_length(descriptor: c_int) -> Option<u64> {
     let mut text = [0u8; DIGITS_MAX];
     // SAFETY: the length passed is that of the buffer.
     let read = unsafe {
@@ -129,7 +134,7 @@ fn synced(descriptor: c_int) -> Option<u64> {
 }
 
 /// Stores a file's synced length in an extended attribute, if the file system supports them.
-fn note_synced(descriptor: c_int, length: u64) {
+fn set_synced_length(descriptor: c_int, length: u64) {
     let text = length.to_string();
     // SAFETY: the name is NUL-terminated, and the length passed is that of the value.
     unsafe {
@@ -137,55 +142,55 @@ fn note_synced(descriptor: c_int, length: u64) {
     }
 }
 
-fn refused(error: c_int) -> c_long {
+fn fail_with_errno(error: c_int) -> c_long {
     // SAFETY: the address is that of this thread's errno.
     unsafe { *libc::__errno_location() = error };
     -1
 }
 
-fn write_to(descriptor: c_int, write: impl FnOnce() -> c_long) -> c_long {
-    if let Some(disk) = Disk::of(descriptor) {
-        if let Err(error) = disk.meet(Operation::Write) {
-            return refused(error);
+fn intercept_write(descriptor: c_int, write: impl FnOnce() -> c_long) -> c_long {
+    if let Some(disk) = FaultyDisk::for_descriptor(descriptor) {
+        if let Err(error) = disk.apply_fault(Operation::Write) {
+            return fail_with_errno(error);
         }
         // On the first write to a file, record its existing length as synced, so that older data
         // survives a simulated power failure.
-        if synced(descriptor).is_none()
-            && let Some(length) = length(descriptor)
+        if synced_length(descriptor).is_none()
+            && let Some(length) = file_length(descriptor)
         {
-            note_synced(descriptor, length);
+            set_synced_length(descriptor, length);
         }
     }
     write()
 }
 
-fn sync(descriptor: c_int, sync: impl FnOnce() -> c_long) -> c_long {
-    let Some(disk) = Disk::of(descriptor) else { return sync() };
-    if let Err(error) = disk.meet(Operation::Sync) {
-        return refused(error);
+fn intercept_sync(descriptor: c_int, sync: impl FnOnce() -> c_long) -> c_long {
+    let Some(disk) = FaultyDisk::for_descriptor(descriptor) else { return sync() };
+    if let Err(error) = disk.apply_fault(Operation::Sync) {
+        return fail_with_errno(error);
     }
     // Read the file's length before the sync, because data that is appended during the sync may not
     // be made durable by it.
-    let length = length(descriptor);
+    let length = file_length(descriptor);
     let result = sync();
     if let Some(length) = length.filter(|_| result == 0) {
-        note_synced(descriptor, length);
+        set_synced_length(descriptor, length);
     }
     result
 }
 
-fn cut(descriptor: c_int, at: off_t, cut: impl FnOnce() -> c_long) -> c_long {
-    let Some(disk) = Disk::of(descriptor) else { return cut() };
-    if let Err(error) = disk.meet(Operation::Write)
+fn intercept_truncate(descriptor: c_int, at: off_t, cut: impl FnOnce() -> c_long) -> c_long {
+    let Some(disk) = FaultyDisk::for_descriptor(descriptor) else { return cut() };
+    if let Err(error) = disk.apply_fault(Operation::Write)
         // Ignore the simulated disk-full error, because truncation frees space and succeeds on a
         // full disk.
         && error != libc::ENOSPC
     {
-        return refused(error);
+        return fail_with_errno(error);
     }
     let result = cut();
-    if result == 0 && synced(descriptor).is_some_and(|synced| synced > at as u64) {
-        note_synced(descriptor, at as u64);
+    if result == 0 && synced_length(descriptor).is_some_and(|synced| synced > at as u64) {
+        set_synced_length(descriptor, at as u64);
     }
     result
 }
@@ -196,13 +201,15 @@ fn cut(descriptor: c_int, at: off_t, cut: impl FnOnce() -> c_long) -> c_long {
 #[unsafe(no_mangle)]
 unsafe extern "C" fn write(file: c_int, from: *const c_void, length: size_t) -> ssize_t {
     // SAFETY: the caller's arguments go unchanged to the kernel, which validates them.
-    write_to(file, || unsafe { libc::syscall(libc::SYS_write, file, from, length) }) as ssize_t
+    intercept_write(file, || unsafe { libc::syscall(libc::SYS_write, file, from, length) })
+        as ssize_t
 }
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn writev(file: c_int, from: *const iovec, count: c_int) -> ssize_t {
     // SAFETY: the caller's arguments go unchanged to the kernel, which validates them.
-    write_to(file, || unsafe { libc::syscall(libc::SYS_writev, file, from, count) }) as ssize_t
+    intercept_write(file, || unsafe { libc::syscall(libc::SYS_writev, file, from, count) })
+        as ssize_t
 }
 
 #[unsafe(no_mangle)]
@@ -214,7 +221,7 @@ unsafe extern "C" fn pwrite64(
 ) -> ssize_t {
     // SAFETY: the caller's arguments go unchanged to the kernel, which validates them.
     let write = || unsafe { libc::syscall(libc::SYS_pwrite64, file, from, length, at) };
-    write_to(file, write) as ssize_t
+    intercept_write(file, write) as ssize_t
 }
 
 #[unsafe(no_mangle)]
@@ -231,7 +238,8 @@ unsafe extern "C" fn pwrite(
 #[unsafe(no_mangle)]
 unsafe extern "C" fn ftruncate64(file: c_int, length: off_t) -> c_int {
     // SAFETY: the caller's arguments go unchanged to the kernel, which validates them.
-    cut(file, length, || unsafe { libc::syscall(libc::SYS_ftruncate, file, length) }) as c_int
+    intercept_truncate(file, length, || unsafe { libc::syscall(libc::SYS_ftruncate, file, length) })
+        as c_int
 }
 
 #[unsafe(no_mangle)]
@@ -243,11 +251,11 @@ unsafe extern "C" fn ftruncate(file: c_int, length: off_t) -> c_int {
 #[unsafe(no_mangle)]
 unsafe extern "C" fn fsync(file: c_int) -> c_int {
     // SAFETY: the caller's arguments go unchanged to the kernel, which validates them.
-    sync(file, || unsafe { libc::syscall(libc::SYS_fsync, file) }) as c_int
+    intercept_sync(file, || unsafe { libc::syscall(libc::SYS_fsync, file) }) as c_int
 }
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn fdatasync(file: c_int) -> c_int {
     // SAFETY: the caller's arguments go unchanged to the kernel, which validates them.
-    sync(file, || unsafe { libc::syscall(libc::SYS_fdatasync, file) }) as c_int
+    intercept_sync(file, || unsafe { libc::syscall(libc::SYS_fdatasync, file) }) as c_int
 }

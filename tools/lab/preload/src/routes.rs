@@ -21,7 +21,7 @@ static ROUTES: LazyLock<BTreeMap<u16, u16>> = LazyLock::new(|| {
 });
 
 /// Maps a loopback port to its proxy's port, if it has one. Both are in network byte order.
-fn route(port: u16, is_loopback: bool) -> u16 {
+fn proxy_port(port: u16, is_loopback: bool) -> u16 {
     ROUTES.get(&u16::from_be(port)).filter(|_| is_loopback).map_or(port, |it| it.to_be())
 }
 
@@ -40,7 +40,7 @@ unsafe extern "C" fn connect(socket: c_int, address: *const sockaddr, length: so
         };
         if is(libc::AF_INET, size_of::<sockaddr_in>()) {
             let mut copy = address.cast::<sockaddr_in>().read_unaligned();
-            copy.sin_port = route(
+            copy.sin_port = proxy_port(
                 copy.sin_port,
                 Ipv4Addr::from(u32::from_be(copy.sin_addr.s_addr)).is_loopback(),
             );
@@ -48,7 +48,7 @@ unsafe extern "C" fn connect(socket: c_int, address: *const sockaddr, length: so
         } else if is(libc::AF_INET6, size_of::<sockaddr_in6>()) {
             // Redirect IPv6 sockets too, because Java reaches IPv4 addresses through them.
             let mut copy = address.cast::<sockaddr_in6>().read_unaligned();
-            copy.sin6_port = route(
+            copy.sin6_port = proxy_port(
                 copy.sin6_port,
                 Ipv6Addr::from(copy.sin6_addr.s6_addr).to_canonical().is_loopback(),
             );

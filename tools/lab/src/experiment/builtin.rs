@@ -1,10 +1,10 @@
 //! The experiments that come with the program. Their files are in `experiments/`.
 
 use super::Experiment;
-use super::file::nearest;
+use super::file::closest_match;
 
 #[derive(Debug, Clone, Copy)]
-pub struct BuiltIn {
+pub struct BuiltInExperiment {
     pub name: &'static str,
     /// The TOML source, including comments.
     pub text: &'static str,
@@ -12,7 +12,7 @@ pub struct BuiltIn {
 
 macro_rules! experiments {
     ($($name:literal,)+) => {
-        &[$(BuiltIn {
+        &[$(BuiltInExperiment {
             name: $name,
             text: include_str!(concat!("../../experiments/", $name, ".toml")),
         },)+]
@@ -20,7 +20,7 @@ macro_rules! experiments {
 }
 
 /// The standard suite, with which `janus lab run suite` compares the two metadata modes.
-pub const SUITE: &[BuiltIn] = experiments![
+pub const SUITE: &[BuiltInExperiment] = experiments![
     "broker-stop",
     "leader-kill",
     "follower-kill",
@@ -33,7 +33,7 @@ pub const SUITE: &[BuiltIn] = experiments![
     "everything",
 ];
 
-const MORE: &[BuiltIn] = experiments![
+const MORE: &[BuiltInExperiment] = experiments![
     "random",
     "rolling-restart",
     "broker-replace",
@@ -97,19 +97,19 @@ pub const CAMPAIGNS: &[(&str, u32)] = &[
 pub const TEMPLATE: &str = include_str!("../../experiments/template.toml");
 
 /// All built-in experiments, starting with the standard suite.
-pub fn all() -> impl Iterator<Item = BuiltIn> {
+pub fn all() -> impl Iterator<Item = BuiltInExperiment> {
     SUITE.iter().chain(MORE).copied()
 }
 
-impl BuiltIn {
+impl BuiltInExperiment {
     /// Looks up a built-in experiment by name.
     pub fn find(name: &str) -> Option<Self> {
         all().find(|experiment| experiment.name == name)
     }
 
     /// The closest built-in name, to suggest after a typo.
-    pub fn nearest(name: &str) -> Option<&'static str> {
-        nearest(name, all().map(|experiment| experiment.name))
+    pub fn closest_name(name: &str) -> Option<&'static str> {
+        closest_match(name, all().map(|experiment| experiment.name))
     }
 
     /// Parses the experiment.
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_experiment_is_understood_and_explained() {
+    fn every_built_in_experiment_parses_and_has_a_description() {
         for experiment in all() {
             let read = Experiment::parse(experiment.name, experiment.text);
             let read = read.unwrap_or_else(|error| panic!("{error}"));
@@ -131,18 +131,18 @@ mod tests {
                 read.sweep.iter().flat_map(|it| it.values.iter().map(move |v| (it, v)))
             {
                 let point = [(sweep.setting.clone(), value.clone())];
-                Experiment::parse_with(experiment.name, experiment.text, &point).unwrap();
+                Experiment::parse_with_overrides(experiment.name, experiment.text, &point).unwrap();
             }
             assert!(experiment.text.starts_with("# "), "{} is not explained", experiment.name);
         }
         Experiment::parse("template", TEMPLATE).unwrap();
         for (name, _) in CAMPAIGNS {
-            assert!(BuiltIn::find(name).is_some(), "there is no experiment {name}");
+            assert!(BuiltInExperiment::find(name).is_some(), "there is no experiment {name}");
         }
     }
 
     #[test]
-    fn whatever_the_comments_of_the_template_offer_is_understood() {
+    fn every_commented_out_option_of_the_template_parses() {
         let parse = |text: &str| {
             let read = Experiment::parse("mine.toml", text);
             read.unwrap_or_else(|error| panic!("{error}\n{text}"))
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_is_refused_with_its_line_and_what_was_meant() {
+    fn a_config_error_is_reported_with_its_line_and_a_suggestion() {
         let refused = |from: &str, to: &str| {
             assert!(TEMPLATE.contains(from), "{from} is gone");
             Experiment::parse("mine.toml", &TEMPLATE.replace(from, to)).unwrap_err().to_string()

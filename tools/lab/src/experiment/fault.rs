@@ -5,24 +5,24 @@ use std::fmt;
 use kafka::ApiKey;
 use serde::Deserialize;
 
-use super::fault_target::{FaultTarget, Servers};
+use super::fault_target::{FaultTarget, TargetList};
 
 /// One fault to inject.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
-#[serde(try_from = "Form")]
+#[serde(try_from = "RawFault")]
 pub struct Fault {
     /// The start time, in seconds after the load has become steady.
     pub at_s: f64,
     /// The maximum random delay added to the fault's start time, in seconds.
     pub spread_s: f64,
     /// The kind of fault.
-    pub act: Act,
+    pub act: FaultKind,
     /// The target servers. Empty for a cluster-wide action.
     pub whom: Vec<FaultTarget>,
     /// For a network fault, the peers whose links are affected. Empty means all other servers.
     pub from: Vec<FaultTarget>,
     /// How long until the fault is healed.
-    pub lasts: Lasting,
+    pub lasts: FaultDuration,
     /// If set, the fault is delayed until a switch between ZooKeeper mode and raft mode has reached
     /// this step.
     pub during: Option<SwitchStep>,
@@ -42,11 +42,11 @@ impl Fault {
         let includes_one = |targets: &[FaultTarget]| {
             targets
                 .iter()
-                .any(|it| it.is_of_the_ensemble() || matches!(it, All | Majority | QuorumLeader))
+                .any(|it| it.requires_zookeeper() || matches!(it, All | Majority | QuorumLeader))
         };
         let stays_together =
-            matches!(self.act, Act::Cut(_)) && self.whom.contains(&FaultTarget::ZooKeepers);
-        self.act.is_of_the_network()
+            matches!(self.act, FaultKind::Cut(_)) && self.whom.contains(&FaultTarget::ZooKeepers);
+        self.act.is_network_fault()
             && includes_one(&self.whom)
             && (self.from.is_empty() || includes_one(&self.from))
             && !stays_together
@@ -79,9 +79,8 @@ impl fmt::Display for SwitchStep {
     }
 }
 
-/// The kind of fault to inject.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Act {
+pub enum FaultKind {
     /// Kills the target with SIGKILL, and restarts it when the fault ends.
     Kill,
     /// Stops the target with SIGTERM (a broker's controlled shutdown), and restarts it when the
@@ -92,7 +91,7 @@ pub enum Act {
     /// A rolling restart.
     Restart,
     /// Partitions the target from other servers. Clients can still reach it.
-    Cut(Way),
+    Cut(Direction),
     /// Adds latency and jitter to the target's links to other servers.
     Delay {
         /// The latency added to each affected network link, before jitter.
@@ -107,7 +106,7 @@ pub enum Act {
     },
     /// Injects a disk fault. If the fault makes the server exit, the server is restarted
     /// afterwards.
-    Disk(Disk),
+    Disk(DiskFault),
     /// Simulates a power failure: kills the target, discards its unsynced data, and restarts it
     /// when the fault ends.
     Unplug,
@@ -130,7 +129,7 @@ pub enum Act {
 /// The direction that a network partition blocks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Way {
+pub enum Direction {
     /// Inbound and outbound traffic is blocked.
     #[default]
     Both,
@@ -140,9 +139,8 @@ pub enum Way {
     Out,
 }
 
-/// The kind of disk fault to inject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Disk {
+pub enum DiskFault {
     /// Writes fail with ENOSPC.
     Full,
     /// Writes fail with EROFS.
@@ -156,9 +154,8 @@ pub enum Disk {
     },
 }
 
-/// How long a fault lasts.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Lasting {
+pub enum FaultDuration {
     /// A one-off action without a duration.
     Once,
     /// A fixed duration in seconds.
@@ -167,7 +164,7 @@ pub enum Lasting {
     Sessions(f64),
 }
 
-impl Lasting {
+impl FaultDuration {
     /// The duration in seconds, given the broker session timeout.
     pub fn seconds(self, session_ms: u32) -> f64 {
         match self {
@@ -178,18 +175,18 @@ impl Lasting {
     }
 }
 
-impl Act {
-    pub(crate) fn is_of_the_network(self) -> bool {
+impl FaultKind {
+    pub(crate) fn is_network_fault(self) -> bool {
         matches!(self, Self::Cut(_) | Self::Delay { .. } | Self::Throttle { .. })
     }
 
     /// Whether this action needs disk fault injection.
-    pub(crate) fn is_of_the_disk(self) -> bool {
+    pub(crate) fn is_disk_fault(self) -> bool {
         matches!(self, Self::Disk(_) | Self::Unplug | Self::Flip)
     }
 
     /// Whether this fault runs to completion, like a rolling restart, and so takes no duration.
-    fn ends_by_itself(self) -> bool {
+    fn runs_to_completion(self) -> bool {
         matches!(self, Self::Restart | Self::Replace | Self::Switch | Self::LoseResponse(_))
     }
 }
@@ -197,33 +194,33 @@ impl Act {
 /// A fault as written in the experiment file.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Form {
+struct RawFault {
     at_s: f64,
     #[serde(default)]
     spread_s: f64,
     for_s: Option<f64>,
     for_sessions: Option<f64>,
-    kill: Option<Servers>,
-    stop: Option<Servers>,
-    pause: Option<Servers>,
-    restart: Option<Servers>,
-    cut: Option<Servers>,
-    way: Option<Way>,
-    from: Option<Servers>,
-    delay: Option<Servers>,
+    kill: Option<TargetList>,
+    stop: Option<TargetList>,
+    pause: Option<TargetList>,
+    restart: Option<TargetList>,
+    cut: Option<TargetList>,
+    way: Option<Direction>,
+    from: Option<TargetList>,
+    delay: Option<TargetList>,
     delay_ms: Option<u32>,
     jitter_ms: Option<u32>,
-    throttle: Option<Servers>,
+    throttle: Option<TargetList>,
     kb_per_s: Option<u32>,
-    disk: Option<Servers>,
-    is: Option<DiskIs>,
-    unplug: Option<Servers>,
-    flip: Option<Servers>,
-    replace: Option<Servers>,
-    switch: Option<SwitchWhat>,
-    clock: Option<Servers>,
+    disk: Option<TargetList>,
+    is: Option<RawDiskFault>,
+    unplug: Option<TargetList>,
+    flip: Option<TargetList>,
+    replace: Option<TargetList>,
+    switch: Option<RawSwitchValue>,
+    clock: Option<TargetList>,
     skew_ms: Option<i32>,
-    lose_response: Option<Response>,
+    lose_response: Option<DroppedResponse>,
     during: Option<SwitchStep>,
     #[serde(default)]
     transient: bool,
@@ -231,7 +228,7 @@ struct Form {
 
 #[derive(Clone, Copy, PartialEq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-enum DiskIs {
+enum RawDiskFault {
     Full,
     ReadOnly,
     Failing,
@@ -239,7 +236,7 @@ enum DiskIs {
 }
 
 #[derive(Clone, Copy, Deserialize)]
-enum Response {
+enum DroppedResponse {
     Produce,
     Fetch,
     OffsetCommit,
@@ -247,14 +244,14 @@ enum Response {
     EndTxn,
 }
 
-impl From<Response> for Act {
-    fn from(response: Response) -> Self {
+impl From<DroppedResponse> for FaultKind {
+    fn from(response: DroppedResponse) -> Self {
         Self::LoseResponse(match response {
-            Response::Produce => ApiKey::Produce,
-            Response::Fetch => ApiKey::Fetch,
-            Response::OffsetCommit => ApiKey::OffsetCommit,
-            Response::TxnOffsetCommit => ApiKey::TxnOffsetCommit,
-            Response::EndTxn => ApiKey::EndTxn,
+            DroppedResponse::Produce => ApiKey::Produce,
+            DroppedResponse::Fetch => ApiKey::Fetch,
+            DroppedResponse::OffsetCommit => ApiKey::OffsetCommit,
+            DroppedResponse::TxnOffsetCommit => ApiKey::TxnOffsetCommit,
+            DroppedResponse::EndTxn => ApiKey::EndTxn,
         })
     }
 }
@@ -262,7 +259,7 @@ impl From<Response> for Act {
 /// The value of the `switch` key. Only `"mode"` is valid.
 #[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum SwitchWhat {
+enum RawSwitchValue {
     Mode,
 }
 
@@ -271,10 +268,10 @@ const ACTS: &str = "kill, stop, pause, restart, cut, delay, throttle, disk, unpl
 /// The upper bound on a fault's start time and duration.
 const SECONDS_MAX: f64 = 24.0 * 3600.0;
 
-impl Form {
+impl RawFault {
     /// Builds a disk fault from the experiment file's `is` key (such as `is = "full"`) and
     /// `delay_ms`.
-    fn disk_is(&self) -> Result<Disk, String> {
+    fn disk_fault(&self) -> Result<DiskFault, String> {
         Ok(match (self.is, self.delay_ms) {
             (None, _) => {
                 return Err(
@@ -282,37 +279,38 @@ impl Form {
                         .into(),
                 );
             }
-            (Some(DiskIs::Full), _) => Disk::Full,
-            (Some(DiskIs::ReadOnly), _) => Disk::ReadOnly,
-            (Some(DiskIs::Failing), _) => Disk::Failing,
-            (Some(DiskIs::Slow), Some(delay_ms @ 1..)) => Disk::Slow { delay_ms },
-            (Some(DiskIs::Slow), _) => return Err("a slow disk requires delay_ms".into()),
+            (Some(RawDiskFault::Full), _) => DiskFault::Full,
+            (Some(RawDiskFault::ReadOnly), _) => DiskFault::ReadOnly,
+            (Some(RawDiskFault::Failing), _) => DiskFault::Failing,
+            (Some(RawDiskFault::Slow), Some(delay_ms @ 1..)) => DiskFault::Slow { delay_ms },
+            (Some(RawDiskFault::Slow), _) => return Err("a slow disk requires delay_ms".into()),
         })
     }
 
     /// Extracts the fault's targets and action. Fails unless exactly one action key, such as
     /// `kill`, is set.
-    fn act(&mut self) -> Result<(Vec<FaultTarget>, Act), String> {
-        let disk = self.disk.as_ref().map(|_| self.disk_is()).transpose()?.unwrap_or(Disk::Full);
-        let delay = Act::Delay {
+    fn take_targets_and_kind(&mut self) -> Result<(Vec<FaultTarget>, FaultKind), String> {
+        let disk =
+            self.disk.as_ref().map(|_| self.disk_fault()).transpose()?.unwrap_or(DiskFault::Full);
+        let delay = FaultKind::Delay {
             delay_ms: self.delay_ms.unwrap_or(0),
             jitter_ms: self.jitter_ms.unwrap_or(0),
         };
-        let cluster = self.switch.take().map(|SwitchWhat::Mode| Servers(Vec::new()));
+        let cluster = self.switch.take().map(|RawSwitchValue::Mode| TargetList(Vec::new()));
         let given = [
-            (self.kill.take(), Act::Kill),
-            (self.stop.take(), Act::Stop),
-            (self.pause.take(), Act::Pause),
-            (self.restart.take(), Act::Restart),
-            (self.cut.take(), Act::Cut(self.way.unwrap_or_default())),
+            (self.kill.take(), FaultKind::Kill),
+            (self.stop.take(), FaultKind::Stop),
+            (self.pause.take(), FaultKind::Pause),
+            (self.restart.take(), FaultKind::Restart),
+            (self.cut.take(), FaultKind::Cut(self.way.unwrap_or_default())),
             (self.delay.take(), delay),
-            (self.throttle.take(), Act::Throttle { kb_per_s: self.kb_per_s.unwrap_or(0) }),
-            (self.disk.take(), Act::Disk(disk)),
-            (self.unplug.take(), Act::Unplug),
-            (self.flip.take(), Act::Flip),
-            (self.replace.take(), Act::Replace),
-            (cluster, Act::Switch),
-            (self.clock.take(), Act::Clock { skew_ms: self.skew_ms.unwrap_or(0) }),
+            (self.throttle.take(), FaultKind::Throttle { kb_per_s: self.kb_per_s.unwrap_or(0) }),
+            (self.disk.take(), FaultKind::Disk(disk)),
+            (self.unplug.take(), FaultKind::Unplug),
+            (self.flip.take(), FaultKind::Flip),
+            (self.replace.take(), FaultKind::Replace),
+            (cluster, FaultKind::Switch),
+            (self.clock.take(), FaultKind::Clock { skew_ms: self.skew_ms.unwrap_or(0) }),
         ];
         let mut given = given
             .into_iter()
@@ -329,14 +327,16 @@ impl Form {
         }
     }
 
-    /// Returns an error message if the fault sets a key that does not apply to its action `act`.
-    fn stray(&self, act: Act) -> Option<&'static str> {
-        let slow = act == Act::Disk(Disk::Slow { delay_ms: self.delay_ms.unwrap_or(0) });
-        let delay = matches!(act, Act::Delay { .. });
+    fn inapplicable_key_error(&self, act: FaultKind) -> Option<&'static str> {
+        let slow = act == FaultKind::Disk(DiskFault::Slow { delay_ms: self.delay_ms.unwrap_or(0) });
+        let delay = matches!(act, FaultKind::Delay { .. });
         let strays = [
-            (self.way.is_some() && !matches!(act, Act::Cut(_)), "`way` is only valid with cut"),
             (
-                self.from.is_some() && !act.is_of_the_network(),
+                self.way.is_some() && !matches!(act, FaultKind::Cut(_)),
+                "`way` is only valid with cut",
+            ),
+            (
+                self.from.is_some() && !act.is_network_fault(),
                 "`from` is only valid with cut, delay and throttle",
             ),
             (
@@ -345,16 +345,19 @@ impl Form {
             ),
             (self.jitter_ms.is_some() && !delay, "`jitter_ms` is only valid with delay"),
             (
-                self.kb_per_s.is_some() && !matches!(act, Act::Throttle { .. }),
+                self.kb_per_s.is_some() && !matches!(act, FaultKind::Throttle { .. }),
                 "`kb_per_s` is only valid with throttle",
             ),
             (
-                self.skew_ms.is_some() && !matches!(act, Act::Clock { .. }),
+                self.skew_ms.is_some() && !matches!(act, FaultKind::Clock { .. }),
                 "`skew_ms` is only valid with clock",
             ),
-            (self.is.is_some() && !matches!(act, Act::Disk(_)), "`is` is only valid with disk"),
             (
-                self.transient && act != Act::Pause && !act.is_of_the_network() && !slow,
+                self.is.is_some() && !matches!(act, FaultKind::Disk(_)),
+                "`is` is only valid with disk",
+            ),
+            (
+                self.transient && act != FaultKind::Pause && !act.is_network_fault() && !slow,
                 "`transient` is only valid with pause, cut, delay, throttle or a slow disk",
             ),
         ];
@@ -362,47 +365,47 @@ impl Form {
     }
 }
 
-impl TryFrom<Form> for Fault {
+impl TryFrom<RawFault> for Fault {
     type Error = String;
 
-    fn try_from(mut form: Form) -> Result<Self, String> {
-        let (whom, act) = form.act()?;
+    fn try_from(mut form: RawFault) -> Result<Self, String> {
+        let (whom, act) = form.take_targets_and_kind()?;
         match act {
-            Act::Delay { delay_ms: 0, jitter_ms: 0 } => {
+            FaultKind::Delay { delay_ms: 0, jitter_ms: 0 } => {
                 return Err("delay requires delay_ms or jitter_ms".into());
             }
-            Act::Clock { skew_ms: 0 } => return Err("clock requires skew_ms".into()),
-            Act::Throttle { kb_per_s: 0 } => return Err("throttle requires kb_per_s".into()),
+            FaultKind::Clock { skew_ms: 0 } => return Err("clock requires skew_ms".into()),
+            FaultKind::Throttle { kb_per_s: 0 } => return Err("throttle requires kb_per_s".into()),
             _ => {}
         }
-        if let Some(reason) = form.stray(act) {
+        if let Some(reason) = form.inapplicable_key_error(act) {
             return Err(reason.into());
         }
-        if form.during.is_none() && whom.iter().any(|whom| whom.is_of_a_switch()) {
+        if form.during.is_none() && whom.iter().any(|whom| whom.requires_mode_switch()) {
             let reason = "the targets 'controller old', 'controller new' and 'command' require \
                           `during` to be set to a mode switch step";
             return Err(reason.into());
         }
-        if whom.contains(&FaultTarget::Command) && act != Act::Kill {
+        if whom.contains(&FaultTarget::Command) && act != FaultKind::Kill {
             return Err("the target 'command' only supports kill".into());
         }
         if whom.contains(&FaultTarget::Application)
-            && !matches!(act, Act::Kill | Act::Stop | Act::Pause)
-            && !act.is_of_the_network()
+            && !matches!(act, FaultKind::Kill | FaultKind::Stop | FaultKind::Pause)
+            && !act.is_network_fault()
         {
             return Err(
                 "the target 'application' supports kill, stop, pause, cut, delay and throttle"
                     .into(),
             );
         }
-        let lasts = match (act.ends_by_itself(), form.for_s, form.for_sessions) {
+        let lasts = match (act.runs_to_completion(), form.for_s, form.for_sessions) {
             (_, Some(_), Some(_)) => return Err("specify for_s or for_sessions, not both".into()),
-            (true, None, None) => Lasting::Once,
+            (true, None, None) => FaultDuration::Once,
             (true, ..) => {
                 return Err("this action runs to completion; remove for_s or for_sessions".into());
             }
-            (false, Some(seconds), None) => Lasting::Seconds(seconds),
-            (false, None, Some(sessions)) => Lasting::Sessions(sessions),
+            (false, Some(seconds), None) => FaultDuration::Seconds(seconds),
+            (false, None, Some(sessions)) => FaultDuration::Sessions(sessions),
             (false, None, None) => {
                 return Err(
                     "missing duration; specify for_s = 2 or for_sessions = 1.5, for example".into(),
@@ -415,7 +418,7 @@ impl TryFrom<Form> for Fault {
             return Err("times must be between 0 and 86400 seconds".into());
         }
         let from = form.from.take().map(|from| from.0).unwrap_or_default();
-        let Form { at_s, spread_s, during, transient, .. } = form;
+        let RawFault { at_s, spread_s, during, transient, .. } = form;
         Ok(Self { at_s, spread_s, act, whom, from, lasts, during, transient })
     }
 }

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use serde::de::{SeqAccess, Visitor, value::SeqAccessDeserializer};
 use serde::{Deserialize, Deserializer};
 
-use super::file::nearest;
+use super::file::closest_match;
 
 /// A region name, stored inline so that `FaultTarget` is `Copy`.
 pub type RegionName = arrayvec::ArrayString<32>;
@@ -67,13 +67,11 @@ impl FaultTarget {
         if let Self::Region(name) = self { Some(name) } else { None }
     }
 
-    /// Whether this target requires a ZooKeeper ensemble.
-    pub(crate) fn is_of_the_ensemble(self) -> bool {
+    pub(crate) fn requires_zookeeper(self) -> bool {
         matches!(self, Self::ZooKeeperLeader | Self::ZooKeeperFollower | Self::ZooKeepers)
     }
 
-    /// Whether this target resolves to the same servers regardless of elections.
-    pub(crate) fn is_fixed(self) -> bool {
+    pub(crate) fn is_independent_of_elections(self) -> bool {
         matches!(
             self,
             Self::Broker(_)
@@ -86,8 +84,7 @@ impl FaultTarget {
         )
     }
 
-    /// Whether this fault target exists only during a switch between ZooKeeper mode and raft mode.
-    pub(crate) fn is_of_a_switch(self) -> bool {
+    pub(crate) fn requires_mode_switch(self) -> bool {
         matches!(self, Self::OldController | Self::NewController | Self::Command)
     }
 }
@@ -129,7 +126,10 @@ impl FromStr for FaultTarget {
                     .split(", ")
                     .map(|word| word.trim_end_matches(" N").trim_end_matches(" NAME"));
                 return Err(
-                    match nearest(text.trim_end_matches(|it: char| !it.is_alphabetic()), known) {
+                    match closest_match(
+                        text.trim_end_matches(|it: char| !it.is_alphabetic()),
+                        known,
+                    ) {
                         Some(meant) => {
                             format!("unknown target '{text}'; did you mean '{meant}'?")
                         }
@@ -169,29 +169,29 @@ impl fmt::Display for FaultTarget {
 }
 
 /// One target, or a list of them.
-pub(super) struct Servers(pub Vec<FaultTarget>);
+pub(super) struct TargetList(pub Vec<FaultTarget>);
 
-impl<'de> Deserialize<'de> for Servers {
+impl<'de> Deserialize<'de> for TargetList {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct OneOrMore;
         impl<'de> Visitor<'de> for OneOrMore {
-            type Value = Servers;
+            type Value = TargetList;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 write!(f, "a string or a list of strings, each one of: {WORDS}")
             }
 
-            fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<Servers, E> {
-                Ok(Servers(vec![text.parse().map_err(E::custom)?]))
+            fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<TargetList, E> {
+                Ok(TargetList(vec![text.parse().map_err(E::custom)?]))
             }
 
-            fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<Servers, A::Error> {
+            fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<TargetList, A::Error> {
                 let texts = Vec::<String>::deserialize(SeqAccessDeserializer::new(list))?;
                 let whom = texts.iter().map(|text| text.parse().map_err(serde::de::Error::custom));
                 let whom: Vec<FaultTarget> = whom.collect::<Result<_, A::Error>>()?;
                 match whom.is_empty() {
                     true => Err(serde::de::Error::custom("the list of targets is empty")),
-                    false => Ok(Servers(whom)),
+                    false => Ok(TargetList(whom)),
                 }
             }
         }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer, de};
 use toml::{Table, Value};
 
 use super::workload::is_secret;
-use super::{Experiment, Load, Properties};
+use super::{Experiment, Properties, WorkloadConfig};
 
 /// An error in reading or validating an experiment file.
 #[derive(Debug, thiserror::Error)]
@@ -48,12 +48,12 @@ impl Experiment {
 
     /// Parses an experiment. `name` identifies its file.
     pub fn parse(name: &str, text: &str) -> Result<Self, FileError> {
-        Self::parse_with(name, text, &[])
+        Self::parse_with_overrides(name, text, &[])
     }
 
     /// Like [`Self::parse`], with some settings replaced. A key is a path such as `load.acks`.
     /// The value `none` removes a whole section, such as `limits`.
-    pub fn parse_with(
+    pub fn parse_with_overrides(
         name: &str,
         text: &str,
         overrides: &[(String, String)],
@@ -62,12 +62,12 @@ impl Experiment {
         let mut experiment: Self = toml::from_str(text).map_err(malformed)?;
         experiment.validate().map_err(|(key, reason)| FileError::Malformed {
             name: name.to_owned(),
-            line: line_of(text, &key),
+            line: line_of_key(text, &key),
             reason,
         })?;
         if !overrides.is_empty() {
             let table = toml::from_str(text).map_err(malformed)?;
-            experiment = overridden(table, overrides).map_err(|reason| {
+            experiment = apply_overrides(table, overrides).map_err(|reason| {
                 let all = overrides.iter().map(|(key, value)| match is_secret(key) {
                     true => key.clone(),
                     false => format!("{key}={value}"),
@@ -85,8 +85,8 @@ impl Experiment {
 
     /// Resolves a key such as `load.client.linger.ms` to the property map that it belongs to
     /// (`load.client`) and the property name (`linger.ms`).
-    fn properties_of<'a>(&mut self, key: &'a str) -> Option<(&mut Properties, &'a str)> {
-        let Load { topic, client, producer, consumer, .. } = &mut self.load;
+    fn resolve_property_key<'a>(&mut self, key: &'a str) -> Option<(&mut Properties, &'a str)> {
+        let WorkloadConfig { topic, client, producer, consumer, .. } = &mut self.load;
         let all = [&mut self.cluster.set, topic, client, producer, consumer];
         let mut all = all.into_iter().zip(PROPERTIES);
         all.find_map(|(properties, prefix)| Some((properties, key.strip_prefix(prefix)?)))
@@ -94,21 +94,21 @@ impl Experiment {
 }
 
 /// The key prefixes of the experiment sections that hold Kafka properties. The order must match
-/// [`Experiment::properties_of`].
+/// [`Experiment::resolve_property_key`].
 const PROPERTIES: [&str; 5] =
     ["cluster.set.", "load.topic.", "load.client.", "load.producer.", "load.consumer."];
 
 /// The two alternative keys that set a fault's duration. Overriding one removes the other.
 const DURATIONS: [&str; 2] = ["for_s", "for_sessions"];
 
-fn overridden(mut table: Table, overrides: &[(String, String)]) -> Result<Experiment, String> {
+fn apply_overrides(mut table: Table, overrides: &[(String, String)]) -> Result<Experiment, String> {
     for (key, value) in overrides {
         if value == "none" && !key.contains('.') {
             table.remove(key);
         } else if ["application.verify", "application.input_value"].contains(&key.as_str()) {
-            set(&mut table, key, &value.as_str().into())?;
+            set_dotted_key(&mut table, key, &value.as_str().into())?;
         } else if !PROPERTIES.iter().any(|prefix| key.starts_with(prefix)) {
-            set(&mut table, key, &typed(value))?;
+            set_dotted_key(&mut table, key, &parse_toml_value(value))?;
         }
     }
     let mut experiment: Experiment = table.try_into().map_err(|error: toml::de::Error| {
@@ -120,7 +120,7 @@ fn overridden(mut table: Table, overrides: &[(String, String)]) -> Result<Experi
         key.map_or_else(|| reason.clone(), |key| format!("in {key}: {reason}"))
     })?;
     for (key, value) in overrides {
-        if let Some((properties, name)) = experiment.properties_of(key) {
+        if let Some((properties, name)) = experiment.resolve_property_key(key) {
             properties.0.insert(name.to_owned(), value.clone());
         }
         experiment.sweep.take_if(|sweep| sweep.setting == *key);
@@ -131,7 +131,7 @@ fn overridden(mut table: Table, overrides: &[(String, String)]) -> Result<Experi
 }
 
 /// Sets a dotted key. In a list of sections such as `[[fault]]`, sets it in each of them.
-fn set(table: &mut Table, key: &str, value: &Value) -> Result<(), String> {
+fn set_dotted_key(table: &mut Table, key: &str, value: &Value) -> Result<(), String> {
     let Some((section, rest)) = key.split_once('.') else {
         if DURATIONS.contains(&key) {
             table.retain(|other, _| !DURATIONS.contains(&other));
@@ -144,18 +144,22 @@ fn set(table: &mut Table, key: &str, value: &Value) -> Result<(), String> {
         one => std::slice::from_mut(one),
     };
     sections.iter_mut().try_for_each(|it| {
-        set(it.as_table_mut().ok_or(format!("`{section}` is not a section"))?, rest, value)
+        set_dotted_key(
+            it.as_table_mut().ok_or(format!("`{section}` is not a section"))?,
+            rest,
+            value,
+        )
     })
 }
 
 /// Parses a command-line value as the TOML type that it would have in an experiment file.
-fn typed(text: &str) -> Value {
+fn parse_toml_value(text: &str) -> Value {
     let number = text.parse().map(Value::Integer).or_else(|_| text.parse().map(Value::Float));
     number.or_else(|_| text.parse().map(Value::Boolean)).unwrap_or_else(|_| text.into())
 }
 
 /// The first line that mentions a key outside a comment, counted from 1.
-pub fn line_of(text: &str, key: &str) -> usize {
+pub fn line_of_key(text: &str, key: &str) -> usize {
     let mentions = |line: &str| {
         let code = line.split('#').next().unwrap_or_default();
         code.contains(key) && !code.trim_start().starts_with("about")
@@ -182,7 +186,7 @@ fn with_suggestion(message: &str) -> String {
     let message = message.trim();
     let mut names = message.split('`').skip(1).step_by(2);
     let is_unknown = message.starts_with("unknown ");
-    let meant = names.next().filter(|_| is_unknown).and_then(|name| nearest(name, names));
+    let meant = names.next().filter(|_| is_unknown).and_then(|name| closest_match(name, names));
     match meant {
         Some(meant) => {
             let what = message.split(", expected").next().unwrap_or(message);
@@ -193,7 +197,10 @@ fn with_suggestion(message: &str) -> String {
 }
 
 /// The known word with the smallest edit distance to `word`, if it is close enough for a typo.
-pub(super) fn nearest<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+pub(super) fn closest_match<'a>(
+    word: &str,
+    known: impl Iterator<Item = &'a str>,
+) -> Option<&'a str> {
     let bound = (word.chars().count() / 3).clamp(1, 5);
     known
         .map(|known| (strsim::damerau_levenshtein(word, known), known))

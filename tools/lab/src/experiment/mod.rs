@@ -18,15 +18,15 @@ mod topology;
 mod workload;
 
 pub use self::application::Application;
-pub use builtin::{BuiltIn, CAMPAIGNS, SUITE, TEMPLATE, all as built_in};
-pub use fault::{Act, Disk, Fault, Lasting, SwitchStep, Way};
+pub use builtin::{BuiltInExperiment, CAMPAIGNS, SUITE, TEMPLATE, all as built_in};
+pub use fault::{Direction, DiskFault, Fault, FaultDuration, FaultKind, SwitchStep};
 pub use fault_target::{FaultTarget, RegionName};
 pub(crate) use file::toml_error;
-pub use file::{FileError, line_of};
+pub use file::{FileError, line_of_key};
 pub use properties::{Acks, Properties};
 pub use sweep::{Metric, Sweep};
 pub use topology::Topology;
-pub use workload::{Guarantee, Load, Profile};
+pub use workload::{ClientProfile, Guarantee, WorkloadConfig};
 
 use serde::{Deserialize, Serialize};
 
@@ -44,7 +44,7 @@ pub struct Experiment {
     /// The kind of client operation whose stalls are compared between the systems under test:
     /// writes, reads, consumer group reads or admin requests.
     #[serde(default)]
-    pub measure: Measure,
+    pub measure: MeasuredOperation,
     /// How many times the experiment is repeated on each system under test.
     #[serde(default = "defaults::repeats", deserialize_with = "within::<_, 1, 10_000>")]
     pub repeats: u32,
@@ -62,20 +62,19 @@ pub struct Experiment {
     pub cluster: Cluster,
     /// The client workload that runs during the faults.
     #[serde(default)]
-    pub load: Load,
+    pub load: WorkloadConfig,
     /// The regions of the servers.
     #[serde(default)]
     pub topology: Topology,
     /// The user's own Kafka application, which runs instead of the built-in workload.
     #[serde(default)]
     pub application: Application,
-    /// How many of `faults` are chosen at random for each repetition of the experiment. `None`
-    /// injects all of them.
+    /// How many of `faults` are chosen at random for each repeat. `None` injects all of them.
     #[serde(default)]
     pub draw: Option<u32>,
-    /// If true, each repetition injects only one of the faults that are tied to a mode switch step
-    /// (`during`), in rotation. Each such fault is used in two repetitions, one for each direction
-    /// of the switch between ZooKeeper and raft.
+    /// If true, each repeat injects only one of the faults that are tied to a mode switch step
+    /// (`during`), in rotation. Each such fault is used in two repeats, one for each direction of
+    /// the switch between ZooKeeper and raft.
     #[serde(default)]
     pub turns: bool,
     /// The faults to inject.
@@ -95,7 +94,7 @@ pub struct Experiment {
 /// The kind of unavailability that an experiment measures.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Measure {
+pub enum MeasuredOperation {
     /// The longest time in which no write to a partition was acknowledged.
     #[default]
     Writes,
@@ -206,7 +205,7 @@ impl Experiment {
             }
         }
         for (key, needs_group) in [
-            ("measure", self.measure == Measure::Group),
+            ("measure", self.measure == MeasuredOperation::Group),
             ("group_gap_ms", self.limits.group_gap_ms.is_some()),
         ] {
             if needs_group && self.load.members == 0 {
@@ -219,20 +218,19 @@ impl Experiment {
         self.load.validate()
     }
 
-    /// The random seed for one repetition of the experiment.
-    pub(crate) fn seed_of(&self, repeat: u32) -> u64 {
+    pub(crate) fn repeat_seed(&self, repeat: u32) -> u64 {
         self.seed.wrapping_mul(1_000_003).wrapping_add(repeat.into())
     }
 
     /// The latest end of any fault, in seconds after the load has become steady.
-    pub fn seconds(&self, session_ms: u32) -> f64 {
+    pub fn last_fault_end_s(&self, session_ms: u32) -> f64 {
         let end = |it: &Fault| it.at_s + it.spread_s + it.lasts.seconds(session_ms);
         let ends = self.faults.iter().map(end);
         ends.fold(0.0, f64::max)
     }
 
     /// Describes how the conditions of two experiments differ, if they do.
-    pub fn differs_from(&self, other: &Self) -> Option<String> {
+    pub fn describe_difference(&self, other: &Self) -> Option<String> {
         let parts = [
             ("their faults", self.faults != other.faults || self.draw != other.draw),
             ("their timeouts", self.timeouts != other.timeouts),
@@ -247,16 +245,16 @@ impl Experiment {
     }
 
     /// The number of records that the workload sends until the last fault ends.
-    pub fn records(&self, session_ms: u32) -> u64 {
+    pub fn expected_record_count(&self, session_ms: u32) -> u64 {
         let a_second = u64::from(self.load.rate) * u64::from(self.load.partitions);
-        (a_second as f64 * self.seconds(session_ms)) as u64
+        (a_second as f64 * self.last_fault_end_s(session_ms)) as u64
     }
 
     /// Whether the connections between servers must go through the lab's proxies, which inject
     /// network faults and latency.
     pub fn needs_proxies(&self) -> bool {
         let is_between_servers =
-            |it: &Fault| it.act.is_of_the_network() && it.whom != [FaultTarget::Application];
+            |it: &Fault| it.act.is_network_fault() && it.whom != [FaultTarget::Application];
         !self.topology.regions.is_empty() || self.faults.iter().any(is_between_servers)
     }
 
@@ -268,26 +266,25 @@ impl Experiment {
 
     /// Whether a fault changes a wall clock.
     pub fn skews_clocks(&self) -> bool {
-        self.faults.iter().any(|it| matches!(it.act, Act::Clock { .. }))
+        self.faults.iter().any(|it| matches!(it.act, FaultKind::Clock { .. }))
     }
 
     /// Whether the experiment requires a user application instead of the built-in workload.
     pub fn needs_application(&self) -> bool {
         let needs = |it: &Fault| {
-            matches!(it.act, Act::LoseResponse(_))
+            matches!(it.act, FaultKind::LoseResponse(_))
                 || it.targets().any(|it| *it == FaultTarget::Application)
         };
         self.application != Application::default() || self.faults.iter().any(needs)
     }
 
-    /// Whether servers must run with disk fault injection.
-    pub fn needs_bad_disks(&self) -> bool {
-        self.faults.iter().any(|fault| fault.act.is_of_the_disk())
+    pub fn needs_disk_fault_injection(&self) -> bool {
+        self.faults.iter().any(|fault| fault.act.is_disk_fault())
     }
 
     /// Whether a fault switches the cluster between ZooKeeper mode and raft mode.
     pub fn switches_the_mode(&self) -> bool {
-        self.faults.iter().any(|fault| fault.act == Act::Switch)
+        self.faults.iter().any(|fault| fault.act == FaultKind::Switch)
     }
 }
 

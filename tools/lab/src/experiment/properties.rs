@@ -25,10 +25,12 @@ impl Properties {
                     self.flatten(&format!("{key}."), table)?;
                     continue;
                 }
-                Value::Array(items) => {
-                    items.iter().map(scalar).collect::<Option<Vec<_>>>().map(|it| it.join(","))
-                }
-                value => scalar(&value),
+                Value::Array(items) => items
+                    .iter()
+                    .map(scalar_to_string)
+                    .collect::<Option<Vec<_>>>()
+                    .map(|it| it.join(",")),
+                value => scalar_to_string(&value),
             };
             let text =
                 text.ok_or_else(|| format!("{key} must be a string, a number or a boolean"))?;
@@ -51,7 +53,7 @@ impl<'de> Deserialize<'de> for Properties {
 }
 
 /// Formats a TOML string, number or boolean as a property value.
-pub(super) fn scalar(value: &Value) -> Option<String> {
+pub(super) fn scalar_to_string(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),
         Value::Integer(number) => Some(number.to_string()),
@@ -88,7 +90,7 @@ impl TryFrom<Value> for Acks {
     type Error = String;
 
     fn try_from(value: Value) -> Result<Self, String> {
-        Self::parse(&scalar(&value).unwrap_or_default())
+        Self::parse(&scalar_to_string(&value).unwrap_or_default())
     }
 }
 

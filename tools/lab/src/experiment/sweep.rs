@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Deserializer, Serialize, de};
 
-use super::properties::scalar;
+use super::properties::scalar_to_string;
 
 /// The maximum number of values in a sweep. More would not fit in a plot.
 const VALUES_MAX: usize = 20;
@@ -14,7 +14,7 @@ pub struct Sweep {
     /// The key of the setting, such as `load.acks`.
     pub setting: String,
     /// The values of the setting, in execution order.
-    #[serde(deserialize_with = "values")]
+    #[serde(deserialize_with = "deserialize_values")]
     pub values: Vec<String>,
     /// The metrics to plot. If empty, the outage is plotted, and lost records if there are any.
     #[serde(default)]
@@ -57,19 +57,19 @@ impl Sweep {
     /// Parses `KEY=VALUE,VALUE,...`.
     pub fn parse(text: &str) -> Result<Self, String> {
         let (setting, values) = text.split_once('=').ok_or("expected KEY=VALUE,VALUE,...")?;
-        let values = checked(values.split(',').map(|it| it.trim().to_owned()).collect())?;
+        let values = validate_values(values.split(',').map(|it| it.trim().to_owned()).collect())?;
         Ok(Self { setting: setting.trim().to_owned(), values, plot: Vec::new() })
     }
 }
 
-fn values<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+fn deserialize_values<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
     let values: Option<Vec<String>> =
-        Vec::<toml::Value>::deserialize(deserializer)?.iter().map(scalar).collect();
+        Vec::<toml::Value>::deserialize(deserializer)?.iter().map(scalar_to_string).collect();
     let values = values.ok_or_else(|| "values must be strings, numbers or booleans".to_owned());
-    values.and_then(checked).map_err(de::Error::custom)
+    values.and_then(validate_values).map_err(de::Error::custom)
 }
 
-fn checked(values: Vec<String>) -> Result<Vec<String>, String> {
+fn validate_values(values: Vec<String>) -> Result<Vec<String>, String> {
     if !(1..=VALUES_MAX).contains(&values.len()) {
         return Err(format!("a sweep requires between 1 and {VALUES_MAX} values"));
     }

@@ -7,7 +7,7 @@ const FAULT: &str = "[[fault]]\nat_s = 1\nkill = 'leader 0'\nfor_s = 1\n";
 fn parse(settings: &str, overrides: &[(&str, &str)]) -> Result<Experiment, String> {
     let overrides: Vec<_> = overrides.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect();
     let text = format!("about = 'x'\n{settings}\n{FAULT}");
-    Experiment::parse_with("x.toml", &text, &overrides).map_err(|error| error.to_string())
+    Experiment::parse_with_overrides("x.toml", &text, &overrides).map_err(|error| error.to_string())
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn an_override_replaces_any_setting() {
     assert_eq!((it.load.acks(), it.cluster.brokers), (Acks::Leader, 5));
     assert_eq!(it.load.producer.0["linger.ms"], "50");
     assert_eq!(it.cluster.set.0["log.segment.bytes"], "4096");
-    assert_eq!((it.timeouts, it.faults[0].lasts), (Timeouts::Equal, Lasting::Seconds(2.5)));
+    assert_eq!((it.timeouts, it.faults[0].lasts), (Timeouts::Equal, FaultDuration::Seconds(2.5)));
     let error = parse("", &[("load.ack", "1")]).unwrap_err();
     assert!(error.contains("load.ack=1") && error.contains("did you mean `acks`?"), "{error}");
     let unlimited = parse("[limits]\nwrite_gap_ms = 1", &[("limits", "none")]).unwrap();
@@ -72,7 +72,7 @@ fn an_override_replaces_any_setting() {
 }
 
 #[test]
-fn a_sweep_ends_where_its_setting_is_fixed() {
+fn overriding_the_swept_setting_removes_the_sweep() {
     let sweep = "[sweep]\nsetting = 'load.acks'\nvalues = [1, 'all']";
     assert_eq!(parse(sweep, &[]).unwrap().sweep.unwrap().values, ["1", "all"]);
     assert_eq!(parse(sweep, &[("load.acks", "1")]).unwrap().sweep, None);
@@ -110,7 +110,7 @@ fn settings_that_would_make_a_report_wrong_are_rejected_by_name() {
 }
 
 #[test]
-fn a_duration_replaces_one_of_the_other_unit() {
+fn overriding_for_sessions_replaces_a_duration_in_seconds() {
     let experiment = parse("", &[("fault.for_sessions", "2")]).unwrap();
     assert_eq!(experiment.faults[0].lasts.seconds(3000), 6.0);
 }

@@ -67,7 +67,7 @@ impl Topology {
     pub(crate) fn apply(&self, network: &Network<ServerId>, servers: &[ServerId]) {
         for from in servers {
             for to in servers {
-                network.set_distance(
+                network.set_base_latency(
                     from,
                     to,
                     self.latency(self.region_of(*from), self.region_of(*to)),
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn servers_are_placed_in_turn_and_a_matrix_has_directions() {
+    fn servers_are_placed_round_robin_and_latencies_can_be_asymmetric() {
         let topology =
             parse("matrix_ms = [[1, 20], [30, 0]]\ncontrollers = ['b', 'b', 'a']").unwrap();
         let servers = [

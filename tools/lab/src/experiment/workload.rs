@@ -25,7 +25,7 @@ pub(super) fn is_secret(key: &str) -> bool {
 /// override the preset.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Profile {
+pub enum ClientProfile {
     /// librdkafka's timeouts and backoffs, as in an application that sets none.
     Default,
     /// Short timeouts and backoffs, so that a stall reflects the cluster's recovery rather than the
@@ -48,7 +48,7 @@ pub enum Guarantee {
 /// The client workload. Producers send on a fixed schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Load {
+pub struct WorkloadConfig {
     /// The partition count of the test topic.
     #[serde(deserialize_with = "within::<_, 1, 1000>")]
     pub partitions: u32,
@@ -79,7 +79,7 @@ pub struct Load {
     pub guarantee: Guarantee,
     /// The preset of client timeouts and backoffs. Client properties that the experiment sets
     /// explicitly override the preset.
-    pub profile: Profile,
+    pub profile: ClientProfile,
     /// The configuration of the test topic.
     pub topic: Properties,
     /// Properties of producers and consumers.
@@ -90,7 +90,7 @@ pub struct Load {
     pub consumer: Properties,
 }
 
-impl Default for Load {
+impl Default for WorkloadConfig {
     fn default() -> Self {
         Self {
             partitions: 12,
@@ -103,7 +103,7 @@ impl Default for Load {
             acks: None,
             idempotence: None,
             guarantee: Guarantee::default(),
-            profile: Profile::default(),
+            profile: ClientProfile::default(),
             topic: Properties::default(),
             client: Properties::default(),
             producer: Properties::default(),
@@ -112,7 +112,7 @@ impl Default for Load {
     }
 }
 
-impl Load {
+impl WorkloadConfig {
     /// The acknowledgement that producers wait for.
     pub fn acks(&self) -> Acks {
         self.acks.unwrap_or(Acks::All)

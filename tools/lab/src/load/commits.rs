@@ -26,7 +26,7 @@ impl OrderedCommits {
     /// Commits the consumer's offsets periodically, until the sender of `stop` is dropped. As in
     /// librdkafka, an interval of 0 disables periodic commits, so offsets are committed only before
     /// partitions are revoked.
-    pub(super) fn repeat(
+    pub(super) fn commit_periodically(
         &self,
         consumer: &BaseConsumer<impl ConsumerContext>,
         stop: &Receiver<()>,

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use history::{Action, History, Operation, Outcome, Send};
 use locks::lock;
 
-use super::Run;
-use super::payload::{producer_of, value_of};
+use super::SharedLoadState;
+use super::payload::{decode_value, encode_value};
 use super::reader::{ReadLog, Role};
 use super::retention::Retention;
 
@@ -58,7 +58,7 @@ pub(super) fn partition_of(producer: usize, sequence: u64, partitions: i32) -> i
 }
 
 /// One more than the highest acknowledged offset of each partition.
-pub(super) fn acknowledged_ends(run: &Run) -> BTreeMap<i32, i64> {
+pub(super) fn acknowledged_end_offsets(run: &SharedLoadState) -> BTreeMap<i32, i64> {
     let mut ends = BTreeMap::new();
     for (producer, log) in run.sends.iter().enumerate() {
         for (sequence, outcome) in lock(log).outcomes.iter().enumerate() {
@@ -76,19 +76,19 @@ pub(super) fn acknowledged_ends(run: &Run) -> BTreeMap<i32, i64> {
 /// retention settings require the broker to keep. The checker then reports a prematurely deleted
 /// record as lost.
 pub(super) fn limit_log_starts(
-    run: &Run,
+    run: &SharedLoadState,
     retention: Retention,
     value_bytes: usize,
     starts: &mut [i64],
 ) {
-    let (ends, now_us) = (acknowledged_ends(run), run.clock.now_us());
+    let (ends, now_us) = (acknowledged_end_offsets(run), run.clock.now_us());
     for log in run.sends.iter().map(lock) {
         for it in &log.acknowledgements {
-            let SendOutcome(offset @ 0..) = log.outcomes[producer_of(it.value).1 as usize] else {
+            let SendOutcome(offset @ 0..) = log.outcomes[decode_value(it.value).1 as usize] else {
                 continue;
             };
             let later_records = (ends[&it.partition] - offset) as u64;
-            if retention.keeps(now_us.saturating_sub(it.due_us), later_records, value_bytes) {
+            if retention.must_keep(now_us.saturating_sub(it.due_us), later_records, value_bytes) {
                 let start = &mut starts[it.partition as usize];
                 *start = offset.min(*start);
             }
@@ -97,7 +97,7 @@ pub(super) fn limit_log_starts(
 }
 
 /// Returns the acknowledgements of all producers, sorted by arrival time.
-pub(super) fn acknowledgements(run: &Run) -> Vec<Acknowledgement> {
+pub(super) fn acknowledgements(run: &SharedLoadState) -> Vec<Acknowledgement> {
     let logs = run.sends.iter();
     let mut all: Vec<Acknowledgement> =
         logs.flat_map(|log| std::mem::take(&mut lock(log).acknowledgements)).collect();
@@ -105,9 +105,8 @@ pub(super) fn acknowledgements(run: &Run) -> Vec<Acknowledgement> {
     all
 }
 
-/// Counts the redeliveries: records that a consumer group member received after the group had
-/// already received them.
-pub(super) fn redelivered(logs: &[ReadLog]) -> u64 {
+/// A redelivery is a record that a member received after its group had already received it.
+pub(super) fn count_redeliveries(logs: &[ReadLog]) -> u64 {
     let mut offsets: Vec<(u32, i64)> = logs
         .iter()
         .filter(|log| matches!(log.role, Role::Member { .. }))
@@ -121,16 +120,15 @@ pub(super) fn redelivered(logs: &[ReadLog]) -> u64 {
     (received - offsets.len()) as u64
 }
 
-/// Everything that the clients of a run recorded.
-pub(super) struct Evidence<'a> {
+pub(super) struct ClientLogs<'a> {
     pub topic: &'a str,
-    pub run: &'a Run,
+    pub run: &'a SharedLoadState,
     pub logs: Vec<ReadLog>,
 }
 
-impl Evidence<'_> {
+impl ClientLogs<'_> {
     /// The number of records passed to the producers.
-    pub(super) fn sent(&self) -> u64 {
+    pub(super) fn sent_count(&self) -> u64 {
         self.run.sends.iter().map(lock).map(|log| log.outcomes.len() as u64 - log.skipped).sum()
     }
 
@@ -139,7 +137,7 @@ impl Evidence<'_> {
     pub(super) fn into_history(self) -> History {
         let mut history = History::new();
         for partition in 0..self.run.partitions {
-            history.key(&format!("{}-{partition}", self.topic));
+            history.partition_key(&format!("{}-{partition}", self.topic));
         }
         for (producer, log) in self.run.sends.iter().enumerate() {
             let transactions = std::mem::take(&mut lock(log).transactions);
@@ -156,7 +154,7 @@ impl Evidence<'_> {
                     SendOutcome(offset) => (Outcome::Ok, Some(offset)),
                 };
                 let key = partition_of(producer, sequence, self.run.partitions) as u32;
-                let send = Send { key, offset, value: value_of(producer, sequence) };
+                let send = Send { key, offset, value: encode_value(producer, sequence) };
                 history.push(Operation {
                     process: producer as u32,
                     outcome,

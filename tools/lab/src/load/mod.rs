@@ -38,8 +38,8 @@ use serde::Serialize;
 use tokio::task::JoinHandle;
 
 use crate::client::{self, Settings, Topic};
-use crate::final_read::{Extent, ReadEnd};
-use crate::gap::{Gaps, PhaseGap};
+use crate::final_read::{ReadOutcome, ReadRange};
+use crate::gap::{GapTracker, PhaseGap};
 use crate::publisher::{RunClock, SharedGaps};
 use history::{Action, FinalRead, History, Key, Verdict};
 
@@ -47,7 +47,7 @@ pub use evidence::Acknowledgement;
 pub use payload::HEADER_BYTES;
 pub(crate) use retention::Retention;
 
-use evidence::{Evidence, SendLog};
+use evidence::{ClientLogs, SendLog};
 use producer::ProducerTask;
 use reader::{ReadLog, ReaderTask, Role};
 use transactional::TransactionalTask;
@@ -88,7 +88,7 @@ pub struct LoadOptions {
     pub readers: usize,
     /// The number of members in the workload's consumer group.
     pub group_members: usize,
-    /// Settings of all clients; see [`client::prompt_settings`].
+    /// Settings of all clients; see [`client::fast_failover_settings`].
     pub client: Settings,
     /// The librdkafka properties that apply only to producers.
     pub producer: Settings,
@@ -119,7 +119,7 @@ impl LoadOptions {
             transaction_interval: None,
             readers: 1,
             group_members: 2,
-            client: client::prompt_settings(3000),
+            client: client::fast_failover_settings(3000),
             producer: Settings::new(),
             consumer: Settings::new(),
             records_max: RECORDS_MAX,
@@ -132,7 +132,7 @@ impl LoadOptions {
 /// A running workload. Dropping it stops its clients.
 pub struct Load {
     options: LoadOptions,
-    run: Run,
+    run: SharedLoadState,
     first_offsets: BTreeMap<i32, i64>,
     producers: Vec<JoinHandle<anyhow::Result<()>>>,
     readers: Vec<JoinHandle<anyhow::Result<ReadLog>>>,
@@ -144,7 +144,7 @@ pub struct Load {
 }
 
 /// Stops all clients on drop, without waiting for pending records.
-struct StopWhenDropped(Run);
+struct StopWhenDropped(SharedLoadState);
 
 impl Drop for StopWhenDropped {
     fn drop(&mut self) {
@@ -154,9 +154,8 @@ impl Drop for StopWhenDropped {
     }
 }
 
-/// State shared by the producers and consumers of a workload.
 #[derive(Clone)]
-struct Run {
+struct SharedLoadState {
     id: u64,
     clock: RunClock,
     partitions: i32,
@@ -176,7 +175,7 @@ struct Run {
     abandoned: Arc<AtomicBool>,
 }
 
-impl Run {
+impl SharedLoadState {
     fn consumer_gaps(&self) -> impl Iterator<Item = &SharedGaps> {
         self.group_gaps.iter().chain([&self.read_gaps])
     }
@@ -245,15 +244,19 @@ impl Load {
         };
         let counts = client::ensure_topics(&options.bootstrap, &[topic]).await?;
         let partitions = counts[0];
-        let first_offsets =
-            client::log_ends(&options.bootstrap, &options.client, &options.topic, partitions)
-                .await?;
+        let first_offsets = client::log_end_offsets(
+            &options.bootstrap,
+            &options.client,
+            &options.topic,
+            partitions,
+        )
+        .await?;
 
         let unix = recorder::unix_time();
-        let gaps = || Arc::new(Mutex::new(Gaps::new(partitions as usize)));
+        let gaps = || Arc::new(Mutex::new(GapTracker::new(partitions as usize)));
         let mut sends = Vec::new();
         sends.resize_with(options.producers, || Mutex::new(SendLog::default()));
-        let run = Run {
+        let run = SharedLoadState {
             id: unix.as_nanos() as u64 ^ u64::from(std::process::id()).rotate_left(48),
             clock: RunClock::start(),
             partitions,
@@ -300,11 +303,11 @@ impl Load {
     }
 
     async fn warm_up(&self) -> anyhow::Result<()> {
-        let answered = || lock(&self.run.write_gaps).all_answered();
+        let answered = || lock(&self.run.write_gaps).all_partitions_acked();
         let limit_us = u64::from(self.options.delivery_timeout_ms) * 1000;
         while !answered() && self.run.clock.now_us() < limit_us {
             if self.run.clock.now_us() > REJECTION_TIMEOUT_US
-                && self.acknowledged() == 0
+                && self.acknowledged_count() == 0
                 && let Some(error) =
                     self.run.sends.iter().find_map(|it| lock(it).first_error.clone())
             {
@@ -336,7 +339,9 @@ impl Load {
         let deadline = Instant::now() + Duration::from_millis(final_read_timeout_ms.into());
         loop {
             let reading = lock(&self.run.reading).len();
-            if expected <= reading && self.run.consumer_gaps().all(|it| lock(it).all_answered()) {
+            if expected <= reading
+                && self.run.consumer_gaps().all(|it| lock(it).all_partitions_acked())
+            {
                 break;
             }
             ensure!(
@@ -349,14 +354,14 @@ impl Load {
         }
         // Exclude the records sent before the group formed from the stall measurement, because with
         // `auto.offset.reset=latest` the consumers never receive them.
-        self.run.consumer_gaps().for_each(|it| lock(it).forget_pending());
+        self.run.consumer_gaps().for_each(|it| lock(it).discard_all_pending());
         self.steady_since = Instant::now();
         Ok(())
     }
 
     /// Sets the retention limits that the checker assumes for the topic, so that records that
     /// retention may delete do not count as lost.
-    pub(crate) fn permit_deletion(&mut self, retention: Retention) {
+    pub(crate) fn set_retention(&mut self, retention: Retention) {
         self.retention = retention;
     }
 
@@ -368,29 +373,29 @@ impl Load {
     /// Starts a new measurement phase. Stalls are attributed to this fault until the next call.
     pub fn mark_fault(&self, name: &str) {
         let now_us = self.run.clock.now_us();
-        lock(&self.run.write_gaps).mark(name, now_us);
-        self.run.consumer_gaps().for_each(|it| lock(it).mark(name, now_us));
+        lock(&self.run.write_gaps).start_phase(name, now_us);
+        self.run.consumer_gaps().for_each(|it| lock(it).start_phase(name, now_us));
     }
 
     /// The stall trackers of the producers, the first standalone consumer and the consumer group.
-    pub(crate) fn gaps(&self) -> (SharedGaps, SharedGaps, Option<SharedGaps>) {
+    pub(crate) fn gap_trackers(&self) -> (SharedGaps, SharedGaps, Option<SharedGaps>) {
         (self.run.write_gaps.clone(), self.run.read_gaps.clone(), self.run.group_gaps.clone())
     }
 
     /// Notifies the clients that the topic no longer exists, so that they stop waiting for it. The
     /// end-of-run read of the topic then returns no records.
-    pub(crate) fn topic_is_gone(&self) {
+    pub(crate) fn mark_topic_deleted(&self) {
         self.run.abandoned.store(true, Ordering::Relaxed);
     }
 
     /// The longest write stall since the last `mark_fault`, including an ongoing one.
     pub fn write_gap_ms(&self) -> u64 {
-        lock(&self.run.write_gaps).current_ms(self.run.clock.now_us())
+        lock(&self.run.write_gaps).longest_gap_in_phase_ms(self.run.clock.now_us())
     }
 
     /// Whether every partition has acknowledged a record since the last `mark_fault`.
-    pub fn all_answered(&self) -> bool {
-        lock(&self.run.write_gaps).all_answered()
+    pub fn all_partitions_acked(&self) -> bool {
+        lock(&self.run.write_gaps).all_partitions_acked()
     }
 
     /// The time since the oldest unacknowledged record was scheduled, in milliseconds.
@@ -398,8 +403,7 @@ impl Load {
         lock(&self.run.write_gaps).backlog_ms(self.run.clock.now_us())
     }
 
-    /// Records acknowledged so far.
-    pub fn acknowledged(&self) -> u64 {
+    pub fn acknowledged_count(&self) -> u64 {
         self.run.sends.iter().map(|log| lock(log).acknowledged).sum()
     }
 
@@ -424,14 +428,15 @@ impl Load {
             }
         }
         let finish = |gaps: &SharedGaps| {
-            let gaps = std::mem::replace(&mut *lock(gaps), Gaps::new(run.partitions as usize));
+            let gaps =
+                std::mem::replace(&mut *lock(gaps), GapTracker::new(run.partitions as usize));
             gaps.finish(run.clock.now_us())
         };
         let write_gaps = finish(&run.write_gaps);
 
         let settled = match options.transaction_interval {
             Some(_) if !run.abandoned.load(Ordering::Relaxed) => {
-                transactional::settle(&options, run.partitions).await?
+                transactional::wait_for_open_transactions(&options, run.partitions).await?
             }
             _ => Vec::new(),
         };
@@ -451,9 +456,11 @@ impl Load {
             // If a transaction is still open, treat the end-of-run read as incomplete. The
             // transaction hides later records from a `read_committed` consumer, and they must not
             // be reported as lost.
-            ReadEnd::Complete if settled.iter().any(transactional::hangs) => FinalRead::Partial,
-            ReadEnd::Complete => FinalRead::Complete,
-            ReadEnd::Partial { partitions, last_error } => {
+            ReadOutcome::Complete if settled.iter().any(transactional::has_hanging_transaction) => {
+                FinalRead::Partial
+            }
+            ReadOutcome::Complete => FinalRead::Complete,
+            ReadOutcome::Partial { partitions, last_error } => {
                 remarks.push(format!(
                     "the final read did not reach the end of partitions {partitions:?}{}",
                     last_error.as_ref().map(|error| format!(": {error}")).unwrap_or_default()
@@ -464,11 +471,11 @@ impl Load {
         settled.into_iter().for_each(|it| final_log.push(it));
         logs.push(final_log);
         remarks.extend(logs.iter().flat_map(|log| log.remarks.iter().cloned()));
-        let redelivered = evidence::redelivered(&logs);
+        let redelivered = evidence::count_redeliveries(&logs);
         let of_other_runs = logs.last().map_or(0, |log| log.of_other_runs);
         let acknowledgements = evidence::acknowledgements(&run);
-        let evidence = Evidence { topic: &options.topic, run: &run, logs };
-        let sent = evidence.sent();
+        let evidence = ClientLogs { topic: &options.topic, run: &run, logs };
+        let sent = evidence.sent_count();
         let history = evidence.into_history();
         let (history, verdict) = tokio::task::spawn_blocking(move || {
             let verdict = history::check(&history, final_read);
@@ -504,16 +511,16 @@ impl Load {
 /// Reads everything that is in the topic, from its beginning to its end.
 async fn final_read(
     options: &LoadOptions,
-    run: &Run,
+    run: &SharedLoadState,
     first_offsets: &BTreeMap<i32, i64>,
     retention: Retention,
-) -> anyhow::Result<(ReadLog, ReadEnd)> {
-    let ends = evidence::acknowledged_ends(run);
-    let extents: BTreeMap<i32, Extent> = first_offsets
+) -> anyhow::Result<(ReadLog, ReadOutcome)> {
+    let ends = evidence::acknowledged_end_offsets(run);
+    let extents: BTreeMap<i32, ReadRange> = first_offsets
         .iter()
         .map(|(partition, first)| {
             let expected_end = ends.get(partition).copied().unwrap_or(*first);
-            (*partition, Extent { from: None, expected_end })
+            (*partition, ReadRange { from: None, expected_end })
         })
         .collect();
     let config = client::config(&options.bootstrap, &options.client);
@@ -524,7 +531,7 @@ async fn final_read(
     // that the last consumer in the recorded operations is the one that read the whole topic.
     log.push(Action::Assign(first_offsets.keys().map(|partition| *partition as Key).collect()));
     if run.abandoned.load(Ordering::Relaxed) {
-        return Ok((log, ReadEnd::Complete));
+        return Ok((log, ReadOutcome::Complete));
     }
     let (run, value_bytes) = (run.clone(), options.value_bytes);
     tokio::task::spawn_blocking(move || {
@@ -532,9 +539,9 @@ async fn final_read(
             crate::final_read::read_topic(config.clone(), &topic, &extents, limit, |message| {
                 log.record(message);
             })?;
-        log.end_operation();
+        log.flush_poll();
         if retention.may_delete(run.clock.now_us()) {
-            let mut starts = client::log_starts(&config, &topic, run.partitions)?;
+            let mut starts = client::log_start_offsets(&config, &topic, run.partitions)?;
             evidence::limit_log_starts(&run, retention, value_bytes, &mut starts);
             (0..).zip(starts).for_each(|(key, start)| log.push(Action::LogStart(key, start)));
         }

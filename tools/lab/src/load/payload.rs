@@ -28,12 +28,12 @@ pub(super) enum Payload {
 }
 
 /// Combines a producer index and a sequence number, so that both are legible in decimal.
-pub(super) fn value_of(producer: usize, sequence: u64) -> Value {
+pub(super) fn encode_value(producer: usize, sequence: u64) -> Value {
     producer as u64 * PRODUCER_STEP + sequence
 }
 
 /// The producer and the sequence number of a value.
-pub(super) fn producer_of(value: Value) -> (usize, u64) {
+pub(super) fn decode_value(value: Value) -> (usize, u64) {
     ((value / PRODUCER_STEP) as usize, value % PRODUCER_STEP)
 }
 
@@ -97,14 +97,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_encoded_comes_back_and_damage_shows() {
+    fn a_payload_round_trips_and_corruption_is_detected() {
         for size in [HEADER_BYTES, 33, 100, 1000] {
             let mut bytes = Vec::new();
-            encode(&mut bytes, 5, value_of(3, 77), 1234, size);
+            encode(&mut bytes, 5, encode_value(3, 77), 1234, size);
             assert_eq!(bytes.len(), size);
-            let value = value_of(3, 77);
+            let value = encode_value(3, 77);
             assert_eq!(decode(&bytes, 5), Payload::Ours { value, intended_us: 1234 });
-            assert_eq!(producer_of(value), (3, 77));
+            assert_eq!(decode_value(value), (3, 77));
             assert_eq!(decode(&bytes, 6), Payload::OtherRun);
 
             let last = bytes.len() - 1;

@@ -8,15 +8,15 @@ use anyhow::bail;
 use locks::lock;
 
 use crate::client;
-use crate::publisher::{Delivered, Outgoing, Publisher, Schedule, Ticket};
+use crate::publisher::{DeliveryOutcome, DeliveryTag, OutgoingRecord, Publisher, SendSchedule};
 
 use super::evidence::{Acknowledgement, SendOutcome, partition_of};
-use super::payload::{encode, producer_of, value_of};
-use super::{LoadOptions, Run, settings};
+use super::payload::{decode_value, encode, encode_value};
+use super::{LoadOptions, SharedLoadState, settings};
 
 pub(super) struct ProducerTask {
     index: usize,
-    run: Run,
+    run: SharedLoadState,
     publisher: Publisher,
     topic: String,
     value_bytes: usize,
@@ -31,23 +31,27 @@ pub(super) struct ProducerTask {
 }
 
 impl ProducerTask {
-    pub(super) fn new(options: &LoadOptions, run: Run, index: usize) -> anyhow::Result<Self> {
+    pub(super) fn new(
+        options: &LoadOptions,
+        run: SharedLoadState,
+        index: usize,
+    ) -> anyhow::Result<Self> {
         let mut config = client::config(&options.bootstrap, &options.client);
         config.set("client.id", format!("janus-load-{index}"));
-        client::apply(&mut config, &settings::of_producers(options));
+        client::apply_settings(&mut config, &settings::producer_settings(options));
         let (sends, clock) = (Arc::clone(&run.sends), run.clock);
-        let publisher = Publisher::as_configured(
+        let publisher = Publisher::from_config(
             &config,
             run.clock,
             Arc::clone(&run.write_gaps),
             move |ticket, fate| {
-                let (producer, sequence) = producer_of(ticket.tag);
+                let (producer, sequence) = decode_value(ticket.tag);
                 let mut log = lock(&sends[producer]);
-                if let Delivered::Unknown(error) | Delivered::NotSent(error) = &fate {
+                if let DeliveryOutcome::Unknown(error) | DeliveryOutcome::NotSent(error) = &fate {
                     log.first_error.get_or_insert_with(|| error.to_string());
                 }
                 log.outcomes[sequence as usize] = match fate {
-                    Delivered::Acknowledged(offset) => {
+                    DeliveryOutcome::Acknowledged(offset) => {
                         log.acknowledged += 1;
                         log.acknowledgements.push(Acknowledgement {
                             value: ticket.tag,
@@ -57,8 +61,8 @@ impl ProducerTask {
                         });
                         SendOutcome::acknowledged(offset)
                     }
-                    Delivered::Unknown(_) => SendOutcome::UNKNOWN,
-                    Delivered::NotSent(_) => SendOutcome::NOT_SENT,
+                    DeliveryOutcome::Unknown(_) => SendOutcome::UNKNOWN,
+                    DeliveryOutcome::NotSent(_) => SendOutcome::NOT_SENT,
                 };
             },
         )?;
@@ -80,14 +84,16 @@ impl ProducerTask {
     pub(super) async fn run(self) -> anyhow::Result<()> {
         let result = self.send_on_schedule().await;
         let abandoned = self.run.abandoned.load(Ordering::Relaxed);
-        self.publisher.settle(if abandoned { Duration::ZERO } else { self.delivery_timeout }).await;
+        self.publisher
+            .flush_or_purge(if abandoned { Duration::ZERO } else { self.delivery_timeout })
+            .await;
         lock(&self.run.sends[self.index]).connection_errors = self.publisher.errors();
         result
     }
 
     async fn send_on_schedule(&self) -> anyhow::Result<()> {
         let mut bytes = Vec::with_capacity(self.value_bytes);
-        let schedule = Schedule {
+        let schedule = SendSchedule {
             clock: self.run.clock,
             first_us: self.run.clock.now_us() as f64 + self.interval_us * self.phase,
             interval_us: self.interval_us,
@@ -114,17 +120,19 @@ impl ProducerTask {
             log.skipped += 1;
             return Ok(());
         }
-        let value = value_of(self.index, sequence);
+        let value = encode_value(self.index, sequence);
         encode(bytes, self.run.id, value, intended_us, self.value_bytes);
         lock(&self.run.sends[self.index]).outcomes.push(SendOutcome::UNKNOWN);
-        self.run.consumer_gaps().for_each(|it| lock(it).sent(partition as usize, intended_us));
-        let outgoing = Outgoing { topic: &self.topic, partition, key: None, value: bytes };
-        let ticket = Ticket { tag: value, slot: partition as usize, intended_us };
+        self.run
+            .consumer_gaps()
+            .for_each(|it| lock(it).record_send(partition as usize, intended_us));
+        let outgoing = OutgoingRecord { topic: &self.topic, partition, key: None, value: bytes };
+        let ticket = DeliveryTag { tag: value, slot: partition as usize, intended_us };
         if let Err(error) = self.publisher.send(outgoing, ticket).await {
             lock(&self.run.sends[self.index]).outcomes[sequence as usize] = SendOutcome::NOT_SENT;
             self.run
                 .consumer_gaps()
-                .for_each(|it| lock(it).withdrawn(partition as usize, intended_us));
+                .for_each(|it| lock(it).discard_pending(partition as usize, intended_us));
             let why = self.publisher.fatal_error().unwrap_or_else(|| error.to_string());
             bail!("workload producer {} failed: {why}", self.index);
         }

@@ -18,7 +18,7 @@ use history::{Action, Key, Operation, Outcome, Poll};
 use super::commits::OrderedCommits;
 use super::payload::{Payload, decode};
 use super::settings::{self, AUTO_COMMIT, COMMIT_INTERVAL};
-use super::{LoadOptions, Run, evidence};
+use super::{LoadOptions, SharedLoadState, evidence};
 
 /// The maximum number of records that are logged as one poll operation for the checker.
 const OPERATION_RECORDS_MAX: usize = 1000;
@@ -56,7 +56,7 @@ pub(super) struct ReadLog {
 }
 
 impl ReadLog {
-    pub(super) fn new(role: Role, run: &Run) -> ReadLog {
+    pub(super) fn new(role: Role, run: &SharedLoadState) -> ReadLog {
         ReadLog {
             role,
             operations: Vec::new(),
@@ -71,7 +71,7 @@ impl ReadLog {
         }
     }
 
-    fn process(&self) -> u32 {
+    fn process_id(&self) -> u32 {
         match self.role {
             Role::Reader { index, .. } => FIRST_READER + index as u32,
             Role::Member { index } => FIRST_MEMBER + index as u32,
@@ -80,7 +80,11 @@ impl ReadLog {
     }
 
     pub(super) fn push(&mut self, action: Action) {
-        self.operations.push(Operation { process: self.process(), outcome: Outcome::Ok, action });
+        self.operations.push(Operation {
+            process: self.process_id(),
+            outcome: Outcome::Ok,
+            action,
+        });
     }
 
     /// Logs a consumed record. Returns its scheduled send time, if this run produced it.
@@ -111,13 +115,13 @@ impl ReadLog {
         poll.records.push((message.offset(), value));
         self.polled += 1;
         if self.polled >= OPERATION_RECORDS_MAX {
-            self.end_operation();
+            self.flush_poll();
         }
         intended_us
     }
 
     /// Logs the records received since the last call as one poll operation.
-    pub(super) fn end_operation(&mut self) {
+    pub(super) fn flush_poll(&mut self) {
         if self.polled > 0 {
             self.polled = 0;
             let polls = std::mem::take(&mut self.polls).into_values().collect();
@@ -134,7 +138,7 @@ impl ReadLog {
                 .is_some_and(|it| message.offset() < *it)
     }
 
-    fn reached(&self, ends: &BTreeMap<i32, i64>) -> bool {
+    fn has_reached(&self, ends: &BTreeMap<i32, i64>) -> bool {
         let positions = lock(&self.positions);
         let reached = |(partition, end)| positions.get(partition).is_some_and(|it| it >= end);
         ends.iter().all(reached)
@@ -143,16 +147,16 @@ impl ReadLog {
 
 /// A rebalance listener that tracks the partitions assigned to a consumer.
 #[derive(Default)]
-struct Assignments {
+struct AssignmentListener {
     assigned: Mutex<BTreeSet<Key>>,
     changes: Mutex<Vec<Vec<Key>>>,
     rebalances: Mutex<Vec<Instant>>,
     commits: Option<OrderedCommits>,
 }
 
-impl ClientContext for Assignments {}
+impl ClientContext for AssignmentListener {}
 
-impl ConsumerContext for Assignments {
+impl ConsumerContext for AssignmentListener {
     fn pre_rebalance(&self, consumer: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
         if let (Some(commits), Rebalance::Revoke(_)) = (&self.commits, rebalance) {
             commits.begin_revocation(consumer);
@@ -181,19 +185,23 @@ impl ConsumerContext for Assignments {
 }
 
 pub(super) struct ReaderTask {
-    consumer: Arc<BaseConsumer<Assignments>>,
+    consumer: Arc<BaseConsumer<AssignmentListener>>,
     log: ReadLog,
-    run: Run,
+    run: SharedLoadState,
     finish_timeout: Duration,
     /// Whether the consumer has received a record since its assignment last changed.
     is_reading: bool,
 }
 
 impl ReaderTask {
-    pub(super) fn new(options: &LoadOptions, run: Run, role: Role) -> anyhow::Result<ReaderTask> {
+    pub(super) fn new(
+        options: &LoadOptions,
+        run: SharedLoadState,
+        role: Role,
+    ) -> anyhow::Result<ReaderTask> {
         let mut config = client::config(&options.bootstrap, &options.client);
         config.set("group.id", settings::group_id(&options.topic));
-        client::apply(&mut config, &settings::of_consumers(options));
+        client::apply_settings(&mut config, &settings::consumer_settings(options));
         // Group members commit through `OrderedCommits`, unless the experiment sets
         // `enable.auto.commit` and so leaves commits to librdkafka.
         let mut commits = None;
@@ -205,8 +213,8 @@ impl ReaderTask {
             commits = matches!(role, Role::Member { .. })
                 .then(|| OrderedCommits::new(Duration::from_millis(interval_ms)));
         }
-        let consumer: BaseConsumer<Assignments> = config
-            .create_with_context(Assignments { commits, ..Assignments::default() })
+        let consumer: BaseConsumer<AssignmentListener> = config
+            .create_with_context(AssignmentListener { commits, ..AssignmentListener::default() })
             .context("cannot create a Kafka consumer")?;
         let mut log = ReadLog::new(role, &run);
         match log.role.clone() {
@@ -237,7 +245,7 @@ impl ReaderTask {
             // Commit on a separate thread, so that waiting for the coordinator does not delay
             // reads.
             if let Some(commits) = &consumer.context().commits {
-                scope.spawn(move || commits.repeat(consumer, &stop));
+                scope.spawn(move || commits.commit_periodically(consumer, &stop));
             }
             self.read()
         })
@@ -249,17 +257,17 @@ impl ReaderTask {
         while !self.run.abandoned.load(Ordering::Relaxed) {
             if ends.is_none() && self.run.stop_reading.load(Ordering::Relaxed) {
                 let deadline = Instant::now() + self.finish_timeout;
-                ends = Some((evidence::acknowledged_ends(&self.run), deadline));
+                ends = Some((evidence::acknowledged_end_offsets(&self.run), deadline));
             }
             if let Some((ends, deadline)) = &ends {
-                if self.log.reached(ends) {
+                if self.log.has_reached(ends) {
                     break;
                 }
                 if Instant::now() >= *deadline {
                     let last_error: Option<String> = last_error;
                     self.log.remarks.push(format!(
                         "consumer {} did not reach the end of the log{}",
-                        self.log.process(),
+                        self.log.process_id(),
                         last_error.map(|error| format!(": {error}")).unwrap_or_default()
                     ));
                     break;
@@ -284,31 +292,31 @@ impl ReaderTask {
         loop {
             let polled = self.consumer.poll(timeout);
             for keys in std::mem::take(&mut *lock(&self.consumer.context().changes)) {
-                self.log.end_operation();
+                self.log.flush_poll();
                 self.log.push(Action::Subscribe(keys));
                 self.is_reading = false;
-                lock(&self.run.reading).remove(&self.log.process());
+                lock(&self.run.reading).remove(&self.log.process_id());
             }
             match polled {
                 Some(Ok(message)) => {
                     let partition = message.partition() as usize;
                     if !std::mem::replace(&mut self.is_reading, true) {
-                        lock(&self.run.reading).insert(self.log.process());
+                        lock(&self.run.reading).insert(self.log.process_id());
                     }
                     let is_redelivery = self.log.is_redelivery(&message);
                     match self.log.record(&message).zip(gaps) {
                         Some((due_us, gaps)) if is_redelivery => {
-                            lock(gaps).withdrawn(partition, due_us)
+                            lock(gaps).discard_pending(partition, due_us)
                         }
                         Some((due_us, gaps)) => {
-                            lock(gaps).acknowledged(partition, due_us, self.run.clock.now_us())
+                            lock(gaps).record_ack(partition, due_us, self.run.clock.now_us())
                         }
                         None => {}
                     }
                 }
                 Some(Err(error)) => return Err(error),
                 None => {
-                    self.log.end_operation();
+                    self.log.flush_poll();
                     return Ok(());
                 }
             }
@@ -334,9 +342,9 @@ mod tests {
 
     #[test]
     fn assignments_are_recorded_without_querying_a_closed_consumer() {
-        let consumer: BaseConsumer<Assignments> = ClientConfig::new()
+        let consumer: BaseConsumer<AssignmentListener> = ClientConfig::new()
             .set("group.id", "orders-load")
-            .create_with_context(Assignments::default())
+            .create_with_context(AssignmentListener::default())
             .unwrap();
         consumer.close_queue().unwrap();
         while !consumer.closed() {

@@ -17,7 +17,7 @@ impl Retention {
     pub(crate) const KEYS: [&str; 2] = ["retention.ms", "retention.bytes"];
 
     /// Parses `retention.ms` and `retention.bytes` from the topic's reported configuration.
-    pub(crate) fn of(config: &BTreeMap<String, String>) -> Self {
+    pub(crate) fn from_topic_config(config: &BTreeMap<String, String>) -> Self {
         let [ms, bytes] = Self::KEYS.map(|key| config.get(key)?.parse().ok());
         Self { ms, bytes }
     }
@@ -33,7 +33,7 @@ impl Retention {
 
     /// Whether retention must keep a record, given its age and the number and size of later
     /// records.
-    pub(super) fn keeps(self, age_us: u64, later_records: u64, value_bytes: usize) -> bool {
+    pub(super) fn must_keep(self, age_us: u64, later_records: u64, value_bytes: usize) -> bool {
         let later_bytes = later_records * (value_bytes as u64 + RECORD_OVERHEAD_BYTES);
         !self.has_expired(age_us) && self.bytes.is_none_or(|bytes| later_bytes < bytes)
     }
@@ -45,11 +45,13 @@ mod tests {
 
     #[test]
     fn only_old_or_excess_records_may_be_deleted() {
-        let of = |key: &str, value: &str| Retention::of(&[(key.into(), value.into())].into());
+        let of = |key: &str, value: &str| {
+            Retention::from_topic_config(&[(key.into(), value.into())].into())
+        };
         assert!(!of("retention.ms", "-1").may_delete(u64::MAX));
         let by_time = of("retention.ms", "2000");
-        assert!(by_time.keeps(1_999_000, 500, 40) && !by_time.keeps(2_000_000, 0, 40));
+        assert!(by_time.must_keep(1_999_000, 500, 40) && !by_time.must_keep(2_000_000, 0, 40));
         let by_size = of("retention.bytes", "2000");
-        assert!(by_size.keeps(u64::MAX, 9, 40) && !by_size.keeps(0, 10, 40));
+        assert!(by_size.must_keep(u64::MAX, 9, 40) && !by_size.must_keep(0, 10, 40));
     }
 }

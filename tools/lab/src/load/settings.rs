@@ -11,7 +11,7 @@ pub(super) const COMMIT_INTERVAL: &str = "auto.commit.interval.ms";
 
 /// All properties of a producer except addresses, credentials and ids. A later entry overrides an
 /// earlier one.
-pub(crate) fn of_producers(options: &LoadOptions) -> Settings {
+pub(crate) fn producer_settings(options: &LoadOptions) -> Settings {
     let (timeout, timeout_ms) = match options.transaction_interval {
         Some(_) => ("transaction.timeout.ms", TRANSACTION_TIMEOUT.as_millis().to_string()),
         None => ("message.timeout.ms", options.delivery_timeout_ms.to_string()),
@@ -25,14 +25,14 @@ pub(crate) fn of_producers(options: &LoadOptions) -> Settings {
         ("enable.idempotence", "true"),
         ("acks", "all"),
     ];
-    [options.client.clone(), owned(&own), options.producer.clone()].concat()
+    [options.client.clone(), to_owned_settings(&own), options.producer.clone()].concat()
 }
 
 /// The properties of the workload's consumers. A later entry overrides an earlier one.
-pub(crate) fn of_consumers(options: &LoadOptions) -> Settings {
+pub(crate) fn consumer_settings(options: &LoadOptions) -> Settings {
     let own =
         [("auto.offset.reset", "earliest"), (COMMIT_INTERVAL, "1000"), (AUTO_COMMIT, "false")];
-    [options.client.clone(), owned(&own), options.consumer.clone()].concat()
+    [options.client.clone(), to_owned_settings(&own), options.consumer.clone()].concat()
 }
 
 /// The consumer group of the workload on a topic.
@@ -45,6 +45,6 @@ pub(crate) fn transactional_id(topic: &str, producer: usize) -> String {
     format!("{topic}-load-{producer}")
 }
 
-fn owned(settings: &[(&str, &str)]) -> Settings {
+fn to_owned_settings(settings: &[(&str, &str)]) -> Settings {
     settings.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
 }

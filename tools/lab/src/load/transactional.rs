@@ -15,11 +15,11 @@ use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::producer::{FutureProducer, FutureRecord, Producer};
 
 use super::evidence::{Acknowledgement, SendOutcome, partition_of};
-use super::payload::{encode, producer_of, value_of};
+use super::payload::{decode_value, encode, encode_value};
 use super::settings::{self, TRANSACTION_TIMEOUT, transactional_id};
-use super::{LoadOptions, Run};
+use super::{LoadOptions, SharedLoadState};
 use crate::client;
-use crate::publisher::Schedule;
+use crate::publisher::SendSchedule;
 use history::{Action, Key, Operation, Outcome, Send, Span, Step};
 
 /// The timeout of one blocking librdkafka call. It is short, so that an interrupted run exits soon.
@@ -32,25 +32,29 @@ const TRANSACTION_RECORDS_MAX: usize = 50_000;
 const TRANSACTION_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum End {
+enum TransactionEnd {
     Commit,
     Abort,
 }
 
 pub(super) struct TransactionalTask {
     index: usize,
-    run: Run,
+    run: SharedLoadState,
     options: LoadOptions,
-    schedule: Schedule,
+    schedule: SendSchedule,
     producer: FutureProducer,
 }
 
 impl TransactionalTask {
     /// Creates a transactional producer. Fails if the cluster does not support transactions.
-    pub(super) async fn new(options: &LoadOptions, run: Run, index: usize) -> anyhow::Result<Self> {
+    pub(super) async fn new(
+        options: &LoadOptions,
+        run: SharedLoadState,
+        index: usize,
+    ) -> anyhow::Result<Self> {
         let interval_us = 1e6 * options.producers as f64 / f64::from(options.rate);
-        let schedule = Schedule { clock: run.clock, first_us: 0.0, interval_us };
-        let producer = create(options, index)?;
+        let schedule = SendSchedule { clock: run.clock, first_us: 0.0, interval_us };
+        let producer = create_producer(options, index)?;
         let mut task = Self { index, run, options: options.clone(), schedule, producer };
         task.init().await?;
         task.schedule.first_us = task.run.clock.now_us() as f64;
@@ -76,11 +80,14 @@ impl TransactionalTask {
             next = sequences.end;
             let aborts = rand::random_ratio(1, ABORT_ONE_IN);
             if self
-                .transact(sequences, if aborts { End::Abort } else { End::Commit })
+                .run_transaction(
+                    sequences,
+                    if aborts { TransactionEnd::Abort } else { TransactionEnd::Commit },
+                )
                 .await
                 .is_err()
             {
-                self.producer = create(&self.options, self.index)?;
+                self.producer = create_producer(&self.options, self.index)?;
                 self.init().await?;
             }
         }
@@ -90,7 +97,7 @@ impl TransactionalTask {
     async fn init(&self) -> anyhow::Result<()> {
         let (id, from_us) =
             (transactional_id(&self.options.topic, self.index), self.run.clock.now_us());
-        let result = self.call(|it| it.init_transactions(CALL_TIMEOUT)).await;
+        let result = self.call_with_retry(|it| it.init_transactions(CALL_TIMEOUT)).await;
         result.with_context(|| format!("cannot initialize the transactional producer {id}"))?;
         self.record(
             Outcome::Ok,
@@ -99,36 +106,38 @@ impl TransactionalTask {
         Ok(())
     }
 
-    async fn transact(&self, sequences: Range<u64>, end: End) -> KafkaResult<()> {
+    async fn run_transaction(&self, sequences: Range<u64>, end: TransactionEnd) -> KafkaResult<()> {
         lock(&self.run.sends[self.index])
             .outcomes
             .resize(sequences.end as usize, SendOutcome::UNKNOWN);
         let send = |sequence| Send {
             key: partition_of(self.index, sequence, self.run.partitions) as Key,
             offset: None,
-            value: value_of(self.index, sequence),
+            value: encode_value(self.index, sequence),
         };
         let mut sends: Vec<Send> = sequences.map(send).collect();
-        if end == End::Commit {
+        if end == TransactionEnd::Commit {
             for gaps in self.run.consumer_gaps().chain([&self.run.write_gaps]) {
-                sends.iter().for_each(|it| lock(gaps).sent(it.key as usize, self.due_us(it)));
+                sends
+                    .iter()
+                    .for_each(|it| lock(gaps).record_send(it.key as usize, self.due_us(it)));
             }
         }
         let produced = self.produce(&mut sends).await;
         let mut steps: Vec<Step> = sends.iter().copied().map(Step::Send).collect();
         let (outcome, result) = match (produced, end) {
             (Err(error), _) => (Outcome::Fail, Err(error)),
-            (Ok(()), End::Abort) => {
-                (Outcome::Fail, self.call(|it| it.abort_transaction(CALL_TIMEOUT)).await)
+            (Ok(()), TransactionEnd::Abort) => {
+                (Outcome::Fail, self.call_with_retry(|it| it.abort_transaction(CALL_TIMEOUT)).await)
             }
-            (Ok(()), End::Commit) => {
+            (Ok(()), TransactionEnd::Commit) => {
                 steps.push(Step::Commit(self.run.clock.now_us()));
-                let result = self.call(|it| it.commit_transaction(CALL_TIMEOUT)).await;
+                let result = self.call_with_retry(|it| it.commit_transaction(CALL_TIMEOUT)).await;
                 (if result.is_ok() { Outcome::Ok } else { Outcome::Info }, result)
             }
         };
-        if end == End::Commit {
-            sends.iter().for_each(|send| self.measure(send, outcome));
+        if end == TransactionEnd::Commit {
+            sends.iter().for_each(|send| self.record_send_outcome(send, outcome));
         }
         self.record(outcome, Action::Transaction(steps));
         result
@@ -159,7 +168,10 @@ impl TransactionalTask {
     }
 
     /// Runs a blocking call of the client, and repeats it after a retriable error.
-    async fn call(&self, call: fn(&FutureProducer) -> KafkaResult<()>) -> KafkaResult<()> {
+    async fn call_with_retry(
+        &self,
+        call: fn(&FutureProducer) -> KafkaResult<()>,
+    ) -> KafkaResult<()> {
         let deadline =
             Instant::now() + Duration::from_millis(self.options.delivery_timeout_ms.into());
         loop {
@@ -178,17 +190,17 @@ impl TransactionalTask {
         }
     }
 
-    fn measure(&self, send: &Send, outcome: Outcome) {
+    fn record_send_outcome(&self, send: &Send, outcome: Outcome) {
         let (partition, due_us, at_us) =
             (send.key as usize, self.due_us(send), self.run.clock.now_us());
         if outcome != Outcome::Ok {
-            lock(&self.run.write_gaps).gave_up(partition, due_us);
-            self.run.consumer_gaps().for_each(|it| lock(it).withdrawn(partition, due_us));
+            lock(&self.run.write_gaps).record_failure(partition, due_us);
+            self.run.consumer_gaps().for_each(|it| lock(it).discard_pending(partition, due_us));
             return;
         }
-        lock(&self.run.write_gaps).acknowledged(partition, due_us, at_us);
+        lock(&self.run.write_gaps).record_ack(partition, due_us, at_us);
         let mut log = lock(&self.run.sends[self.index]);
-        log.outcomes[producer_of(send.value).1 as usize] = SendOutcome::acknowledged(send.offset);
+        log.outcomes[decode_value(send.value).1 as usize] = SendOutcome::acknowledged(send.offset);
         log.acknowledged += 1;
         log.acknowledgements.push(Acknowledgement {
             value: send.value,
@@ -204,29 +216,32 @@ impl TransactionalTask {
     }
 
     fn due_us(&self, send: &Send) -> u64 {
-        self.schedule.due_us(producer_of(send.value).1)
+        self.schedule.due_us(decode_value(send.value).1)
     }
 }
 
-fn create(options: &LoadOptions, index: usize) -> anyhow::Result<FutureProducer> {
+fn create_producer(options: &LoadOptions, index: usize) -> anyhow::Result<FutureProducer> {
     let mut config = client::config(&options.bootstrap, &options.client);
     config
         .set("client.id", format!("janus-load-{index}"))
         .set("transactional.id", transactional_id(&options.topic, index));
-    client::apply(&mut config, &settings::of_producers(options));
+    client::apply_settings(&mut config, &settings::producer_settings(options));
     config.create().context("cannot create a Kafka producer")
 }
 
 /// Waits until no transaction is open on the topic, or until every transaction should have timed
 /// out. Returns each partition's last stable offset and high watermark as an [`Action::Settled`].
-pub(super) async fn settle(options: &LoadOptions, partitions: i32) -> anyhow::Result<Vec<Action>> {
+pub(super) async fn wait_for_open_transactions(
+    options: &LoadOptions,
+    partitions: i32,
+) -> anyhow::Result<Vec<Action>> {
     let deadline = Instant::now()
         + TRANSACTION_TIMEOUT
         + Duration::from_millis(options.final_read_timeout_ms.into());
     let list = |isolation: &'static str| async move {
         let mut settings = options.client.clone();
         settings.push(("isolation.level".into(), isolation.into()));
-        client::log_ends(&options.bootstrap, &settings, &options.topic, partitions).await
+        client::log_end_offsets(&options.bootstrap, &settings, &options.topic, partitions).await
     };
     let ends = list("read_uncommitted").await?;
     loop {
@@ -234,13 +249,13 @@ pub(super) async fn settle(options: &LoadOptions, partitions: i32) -> anyhow::Re
         let settled: Vec<Action> = offsets
             .map(|(index, stable)| Action::Settled { key: index as Key, stable, end: ends[&index] })
             .collect();
-        if !settled.iter().any(hangs) || Instant::now() >= deadline {
+        if !settled.iter().any(has_hanging_transaction) || Instant::now() >= deadline {
             return Ok(settled);
         }
         tokio::time::sleep(RETRY_BACKOFF).await;
     }
 }
 
-pub(super) fn hangs(settled: &Action) -> bool {
+pub(super) fn has_hanging_transaction(settled: &Action) -> bool {
     matches!(settled, Action::Settled { stable, end, .. } if stable < end)
 }

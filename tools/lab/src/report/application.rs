@@ -3,19 +3,20 @@
 use std::path::PathBuf;
 
 use client::words::{plural, thousands};
-use history::Judgement;
+use history::VerdictKind;
 use maud::{Markup, html};
 use serde::Serialize;
 
-use super::charts::{ms, number};
-use super::data::{NotShown, together};
+use super::charts::{format_duration, format_number};
+use super::data::{Caveat, combine_verdicts};
 use super::export::junit_document;
 use super::page::{
-    Cell, Frame, Row, cells, command, facts, hero, lead, not_covered, section, table, who,
+    Cell, PageFrame, Row, caveats_section, cells, command, definition_list, lead_paragraph,
+    legend_entry, report_header, section, table,
 };
 use crate::experiment::{Experiment, Limits};
-use crate::run::Plan;
-use crate::run::application::ApplicationRun;
+use crate::run::RunPlan;
+use crate::run::application::ApplicationResult;
 
 /// The report of an experiment with a user application. The field names are stable, because scripts
 /// read them.
@@ -25,16 +26,16 @@ pub struct ApplicationReport {
     pub experiment: String,
     /// The experiment's description.
     pub about: String,
-    /// The combined result (pass, fail or unknown) of all repetitions of the experiment.
-    pub verdict: Judgement,
-    /// The result of each repetition of the experiment, in execution order.
-    pub runs: Vec<ApplicationRun>,
-    /// Whether the run was interrupted before all repetitions of the experiment had completed.
+    /// The combined result (pass, fail or unknown) of all repeats.
+    pub verdict: VerdictKind,
+    /// The result of each repeat, in execution order.
+    pub runs: Vec<ApplicationResult>,
+    /// Whether the run was interrupted before all repeats had completed.
     pub interrupted: bool,
     /// The experiment's upper bounds on stalls and latency.
     pub limits: Limits,
     /// Caveats: what this run did not test or could not observe.
-    pub not_shown: Vec<NotShown>,
+    pub not_shown: Vec<Caveat>,
     /// The command that reproduces the run.
     pub command: String,
     /// The path of the HTML report.
@@ -43,45 +44,50 @@ pub struct ApplicationReport {
 
 impl ApplicationReport {
     /// Builds the report from the completed repeats, which may be fewer than planned.
-    pub fn new(plan: &Plan, runs: Vec<ApplicationRun>) -> Self {
+    pub fn new(plan: &RunPlan, runs: Vec<ApplicationResult>) -> Self {
         let interrupted = runs.len() < plan.repeats.len() * plan.systems.len();
         Self {
             experiment: plan.experiment.name.clone(),
             about: plan.experiment.about.clone(),
-            verdict: together(
-                runs.iter().map(|it| it.verdict).chain(interrupted.then_some(Judgement::Unknown)),
+            verdict: combine_verdicts(
+                runs.iter().map(|it| it.verdict).chain(interrupted.then_some(VerdictKind::Unknown)),
             ),
-            not_shown: not_shown(&plan.experiment, &runs),
+            not_shown: caveats(&plan.experiment, &runs),
             runs,
             interrupted,
             limits: plan.experiment.limits.clone(),
-            command: plan.invocation.line(),
+            command: plan.invocation.command_line(),
             report: plan.folder.path().join("report.html"),
         }
     }
 
-    /// The reasons why the run did not pass, taken from the repetitions whose result equals the
-    /// overall result.
+    /// The reasons why the run did not pass, taken from the repeats whose result equals the overall
+    /// result.
     pub fn reasons(&self) -> Vec<String> {
-        self.with(self.verdict).flat_map(|it| it.reasons.clone()).collect()
+        self.results_with_verdict(self.verdict).flat_map(|it| it.reasons.clone()).collect()
     }
 
-    fn with(&self, verdict: Judgement) -> impl Iterator<Item = &ApplicationRun> {
+    fn results_with_verdict(
+        &self,
+        verdict: VerdictKind,
+    ) -> impl Iterator<Item = &ApplicationResult> {
         self.runs.iter().filter(move |it| it.verdict == verdict)
     }
 
-    pub(super) fn page(&self) -> String {
-        let failure =
-            self.with(Judgement::Fail).flat_map(|it| &it.records.findings).find(|it| !it.allowed);
+    pub(super) fn render_page(&self) -> String {
+        let failure = self
+            .results_with_verdict(VerdictKind::Fail)
+            .flat_map(|it| &it.records.findings)
+            .find(|it| !it.allowed);
         let headline = match (self.verdict, failure) {
             (_, Some(finding)) => format!("{}.", finding.summary()),
-            (Judgement::Pass, _) => "The application's records passed the checks.".into(),
-            (Judgement::Fail, _) => "The application did not pass.".into(),
-            (Judgement::Unknown, _) => "The application could not be verified.".into(),
+            (VerdictKind::Pass, _) => "The application's records passed the checks.".into(),
+            (VerdictKind::Fail, _) => "The application did not pass.".into(),
+            (VerdictKind::Unknown, _) => "The application could not be verified.".into(),
         };
         let detail = format!(
             ", {} of {}",
-            self.with(self.verdict).count(),
+            self.results_with_verdict(self.verdict).count(),
             plural(self.runs.len(), "repeat")
         );
         let reason = html! {
@@ -92,18 +98,18 @@ impl ApplicationReport {
             @if self.interrupted { " Not all repeats were run." }
         };
         let main = html! {
-            (hero(self.verdict, &detail, &headline, lead(reason)))
-            (section("repeats", "Repeats", self.repeats()))
-            (section("evidence", "Evidence", html! { @for run in &self.runs { (self.evidence(run)) } }))
-            (not_covered(&self.not_shown))
+            (report_header(self.verdict, &detail, &headline, lead_paragraph(reason)))
+            (section("repeats", "Repeats", self.render_repeats()))
+            (section("evidence", "Evidence", html! { @for run in &self.runs { (self.render_repeat_details(run)) } }))
+            (caveats_section(&self.not_shown))
             (section("again", "Reproduce", command(&self.command)))
         };
         let title = format!("{}: {}. Janus application report", self.experiment, self.verdict);
         let date = jiff::ZonedDateTime::now().strftime("%-d %B %Y, %H:%M").to_string();
-        Frame { title, top: [self.experiment.clone(), date], data: None }.around(main)
+        PageFrame { title, top: [self.experiment.clone(), date], data: None }.wrap(main)
     }
 
-    fn repeats(&self) -> Markup {
+    fn render_repeats(&self) -> Markup {
         let head = [
             "Verdict",
             "Acknowledged",
@@ -115,18 +121,18 @@ impl ApplicationReport {
             "Read gap",
         ];
         let rows = self.runs.iter().map(|run| -> Row {
-            let (counts, times) = figures(run);
+            let (counts, times) = counts_and_latencies(run);
             let values = [run.verdict.to_string()].into_iter().chain(counts.map(thousands));
-            let values = values.chain(times.map(|it| it.map_or("-".into(), ms)));
+            let values = values.chain(times.map(|it| it.map_or("-".into(), format_duration)));
             (
-                run.verdict == Judgement::Fail,
-                cells(who(&run.system_id, &title(run)), values.map(Cell::number)),
+                run.verdict == VerdictKind::Fail,
+                cells(legend_entry(&run.system_id, &repeat_title(run)), values.map(Cell::number)),
             )
         });
         table(&cells("", head.map(Cell::number)), &Vec::from_iter(rows), None)
     }
 
-    fn evidence(&self, run: &ApplicationRun) -> Markup {
+    fn render_repeat_details(&self, run: &ApplicationResult) -> Markup {
         let limits = [
             ("write gap", self.limits.write_gap_ms),
             ("read gap", self.limits.read_gap_ms),
@@ -142,7 +148,7 @@ impl ApplicationReport {
             ),
             (
                 "Faults",
-                html! { @for it in &run.faults { (number(it.at_s, 1)) " s: " (it.what) br; } },
+                html! { @for it in &run.faults { (format_number(it.at_s, 1)) " s: " (it.what) br; } },
             ),
             ("Regions", html! { @for it in &run.regions { (it) br; } }),
             (
@@ -151,26 +157,26 @@ impl ApplicationReport {
             ),
             (
                 "Limits",
-                html! { @for (what, it) in limits { @if let Some(it) = it { (what) " " (ms(it.into())) br; } } },
+                html! { @for (what, it) in limits { @if let Some(it) = it { (what) " " (format_duration(it.into())) br; } } },
             ),
             ("Output", html! { code { (run.logs.display()) } }),
         ];
         rows.retain(|(_, content)| !content.0.is_empty());
-        html! { details open[run.verdict != Judgement::Pass] { summary { (title(run)) } (facts(&rows)) } }
+        html! { details open[run.verdict != VerdictKind::Pass] { summary { (repeat_title(run)) } (definition_list(&rows)) } }
     }
 
-    pub(super) fn csv(&self) -> String {
+    pub(super) fn to_csv(&self) -> String {
         let head = "experiment system repeat verdict acknowledged unacknowledged consumed \
                     write_p50_ms write_p99_ms write_gap_ms read_gap_ms reasons";
         let rows = self.runs.iter().map(|run| {
-            let (counts, times) = figures(run);
+            let (counts, times) = counts_and_latencies(run);
             let words = [
                 self.experiment.clone(),
                 run.name.clone(),
                 run.repeat.to_string(),
                 run.verdict.to_string(),
             ];
-            let times = times.map(|it| it.map(|it| number(it, 2)).unwrap_or_default());
+            let times = times.map(|it| it.map(|it| format_number(it, 2)).unwrap_or_default());
             text::csv_row(
                 words
                     .into_iter()
@@ -182,16 +188,16 @@ impl ApplicationReport {
         [text::csv_row(head.split(' '))].into_iter().chain(rows).collect()
     }
 
-    pub(super) fn junit(&self) -> String {
+    pub(super) fn to_junit(&self) -> String {
         let (name, missing) = (&self.experiment, usize::from(self.interrupted));
         junit_document(html! {
-            testsuite name=(name) tests=(self.runs.len() + missing) failures=(self.with(Judgement::Fail).count())
-                errors=(self.with(Judgement::Unknown).count() + missing) {
-                @for run in &self.runs { testcase classname=(name) name=(title(run)) {
+            testsuite name=(name) tests=(self.runs.len() + missing) failures=(self.results_with_verdict(VerdictKind::Fail).count())
+                errors=(self.results_with_verdict(VerdictKind::Unknown).count() + missing) {
+                @for run in &self.runs { testcase classname=(name) name=(repeat_title(run)) {
                     @match run.verdict {
-                        Judgement::Pass => {}
-                        Judgement::Fail => { failure type="fail" message=(run.reasons.join("; ")) {} }
-                        Judgement::Unknown => { error type="unknown" message=(run.reasons.join("; ")) {} }
+                        VerdictKind::Pass => {}
+                        VerdictKind::Fail => { failure type="fail" message=(run.reasons.join("; ")) {} }
+                        VerdictKind::Unknown => { error type="unknown" message=(run.reasons.join("; ")) {} }
                     }
                 } }
                 @if self.interrupted { testcase classname=(name) name="remaining repeats" {
@@ -202,12 +208,12 @@ impl ApplicationReport {
     }
 }
 
-fn title(run: &ApplicationRun) -> String {
+fn repeat_title(run: &ApplicationResult) -> String {
     format!("{}, repeat {}", run.name, run.repeat)
 }
 
 /// One repeat's record counts and latencies, in table column order.
-fn figures(run: &ApplicationRun) -> ([u64; 3], [Option<f64>; 4]) {
+fn counts_and_latencies(run: &ApplicationResult) -> ([u64; 3], [Option<f64>; 4]) {
     let (it, write) = (&run.records, run.records.write_latency);
     let times = [
         write.map(|it| it.p50_ms),
@@ -218,7 +224,7 @@ fn figures(run: &ApplicationRun) -> ([u64; 3], [Option<f64>; 4]) {
     ([it.acknowledged, it.unacknowledged, it.consumed], times)
 }
 
-fn not_shown(experiment: &Experiment, runs: &[ApplicationRun]) -> Vec<NotShown> {
+fn caveats(experiment: &Experiment, runs: &[ApplicationResult]) -> Vec<Caveat> {
     let Experiment { application, limits, .. } = experiment;
     let all = [
         (
@@ -249,6 +255,6 @@ fn not_shown(experiment: &Experiment, runs: &[ApplicationRun]) -> Vec<NotShown> 
     ];
     all.into_iter()
         .filter(|it| it.0)
-        .map(|(_, what, why)| NotShown { what: what.into(), why: why.into() })
+        .map(|(_, what, why)| Caveat { what: what.into(), why: why.into() })
         .collect()
 }

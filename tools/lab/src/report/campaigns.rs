@@ -6,24 +6,24 @@ use client::words::plural;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use super::data::{Report, Run, SystemReport, median, worst};
-use history::Judgement;
+use super::data::{RepeatSummary, Report, SystemReport, max_or_zero, median};
+use history::VerdictKind;
 
-/// The maximum number of failed or inconclusive repetitions that the summary lists individually.
+/// The maximum number of failed or inconclusive repeats that the summary lists individually.
 const TOLD_MAX: usize = 50;
 
 /// The accumulated results of running one fault experiment many times.
 pub struct Campaign {
-    /// The report on the repetitions completed so far.
+    /// The report on the repeats completed so far.
     pub report: Report,
-    /// The planned number of repetitions in each metadata mode (raft and ZooKeeper).
+    /// The planned number of repeats in each metadata mode (raft and ZooKeeper).
     pub planned: u32,
 }
 
 impl Report {
-    /// The number of repetitions of the experiment that every system under test has completed.
-    pub fn repeats(&self) -> usize {
-        let of = |system: &SystemReport| self.runs.iter().filter(|run| run.is_of(system)).count();
+    /// The number of repeats that every system under test has completed.
+    pub fn completed_repeats(&self) -> usize {
+        let of = |system: &SystemReport| self.runs.iter().filter(|run| run.ran_on(system)).count();
         self.systems.iter().map(of).min().unwrap_or(0)
     }
 }
@@ -31,7 +31,7 @@ impl Report {
 /// Renders the summary as a Markdown table, followed by the repeats that did not pass.
 pub fn campaigns_table(campaigns: &[Campaign]) -> String {
     let runs = || campaigns.iter().flat_map(|it| &it.report.runs);
-    let passed = runs().filter(|run| run.verdict == Judgement::Pass).count();
+    let passed = runs().filter(|run| run.verdict == VerdictKind::Pass).count();
     let acknowledged: u64 = runs().map(|run| run.acknowledged).sum();
     let mut text = format!(
         "# Campaigns\n\nA campaign runs consecutive fault injection cycles on one cluster. Each \
@@ -44,7 +44,7 @@ pub fn campaigns_table(campaigns: &[Campaign]) -> String {
     if let Some(Campaign { report, .. }) = campaigns.iter().max_by_key(|it| it.report.ended_ms) {
         let ended = Timestamp::from_millisecond(report.ended_ms).unwrap_or_default();
         let ended = ended.to_zoned_datetime(TimeZone::system()).strftime("%-d %B %Y, %H:%M");
-        let of_janus = |run: &&Run| run.mode.is_some();
+        let of_janus = |run: &&RepeatSummary| run.mode.is_some();
         let last = report.runs.iter().rfind(of_janus).map(|run| &run.build);
         let earlier = runs().filter(of_janus).filter(|run| Some(&run.build) != last).count();
         let _ = writeln!(
@@ -58,11 +58,12 @@ pub fn campaigns_table(campaigns: &[Campaign]) -> String {
              worst |\n|---|---|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|\n";
     for Campaign { report, planned } in campaigns {
         for system in &report.systems {
-            let runs = || report.runs.iter().filter(|run| run.is_of(system));
-            let passed = runs().filter(|run| run.verdict == Judgement::Pass).count();
+            let runs = || report.runs.iter().filter(|run| run.ran_on(system));
+            let passed = runs().filter(|run| run.verdict == VerdictKind::Pass).count();
             let (checks, count) = (&system.checks, runs().count());
-            let show =
-                |field: &str, count| system.unobserved.show(field, count, |it| it.to_string());
+            let show = |field: &str, count| {
+                system.unobserved.format_count(field, count, |it| it.to_string())
+            };
             let _ = writeln!(
                 text,
                 "| {} | {} | {count} of {planned} | {passed} | {} | {} | {} | {} | {} | {} | {} |",
@@ -73,14 +74,14 @@ pub fn campaigns_table(campaigns: &[Campaign]) -> String {
                 show("duplicated", checks.duplicated),
                 show("reordered", checks.reordered),
                 show("replicas_differ", checks.replicas_differ),
-                gap(&system.write_gap_ms),
-                gap(&system.admin_gap_ms),
+                median_and_max_cells(&system.write_gap_ms),
+                median_and_max_cells(&system.admin_gap_ms),
             );
         }
     }
     let named = campaigns.iter().flat_map(|it| it.report.runs.iter().map(|run| (&it.report, run)));
-    let open: Vec<(&Report, &Run)> =
-        named.filter(|(_, run)| run.verdict != Judgement::Pass).collect();
+    let open: Vec<(&Report, &RepeatSummary)> =
+        named.filter(|(_, run)| run.verdict != VerdictKind::Pass).collect();
     if !open.is_empty() {
         text += "\n## Failed and inconclusive cycles\n\n";
     }
@@ -97,9 +98,9 @@ pub fn campaigns_table(campaigns: &[Campaign]) -> String {
 }
 
 /// Formats the median and the maximum as two Markdown table cells.
-fn gap(values: &[f64]) -> String {
+fn median_and_max_cells(values: &[f64]) -> String {
     match median(values) {
-        Some(middle) => format!("{middle:.0} ms | {:.0} ms", worst(values)),
+        Some(middle) => format!("{middle:.0} ms | {:.0} ms", max_or_zero(values)),
         None => "- | -".into(),
     }
 }

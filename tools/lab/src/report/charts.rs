@@ -30,7 +30,7 @@ impl Scale {
     }
 
     /// The position of a value on the axis, from 0 to 1.
-    pub(super) fn part(&self, value: f64) -> f64 {
+    pub(super) fn fraction(&self, value: f64) -> f64 {
         match self.log {
             true => (value.max(self.from) / self.from).ln() / (self.to / self.from).ln(),
             false => (value - self.from) / (self.to - self.from),
@@ -38,20 +38,20 @@ impl Scale {
     }
 
     /// The position of a value on the axis, as an SVG percentage.
-    pub(super) fn at(&self, value: f64) -> String {
-        percent(self.part(value))
+    pub(super) fn position_percent(&self, value: f64) -> String {
+        percent(self.fraction(value))
     }
 
     /// The distance between two values on the axis, as an SVG width.
     pub(super) fn width(&self, from: f64, to: f64) -> String {
-        percent((self.part(to) - self.part(from)).max(0.0))
+        percent((self.fraction(to) - self.fraction(from)).max(0.0))
     }
 
     /// Axis ticks at round values, with labels. On a linear scale, only the last label has the
     /// unit.
     pub(super) fn ticks_ms(&self) -> Vec<(f64, String)> {
         let values: Vec<f64> = match self.log {
-            true => (0..10).map(|it| 10f64.powi(it)).filter(|it| self.holds(*it)).collect(),
+            true => (0..10).map(|it| 10f64.powi(it)).filter(|it| self.contains(*it)).collect(),
             false => {
                 let step = round_step((self.to - self.from) / 4.5);
                 let first = (self.from / step).ceil() as i64;
@@ -61,15 +61,15 @@ impl Scale {
         };
         let seconds = !self.log && self.to >= 2500.0;
         let label = |value: f64, last: bool| match seconds {
-            true => format!("{}{}", number(value / 1000.0, 2), if last { " s" } else { "" }),
-            false if self.log => ms(value),
-            false => format!("{}{}", number(value, 1), if last { " ms" } else { "" }),
+            true => format!("{}{}", format_number(value / 1000.0, 2), if last { " s" } else { "" }),
+            false if self.log => format_duration(value),
+            false => format!("{}{}", format_number(value, 1), if last { " ms" } else { "" }),
         };
         let last = values.len().saturating_sub(1);
         values.iter().enumerate().map(|(index, it)| (*it, label(*it, index == last))).collect()
     }
 
-    pub(super) fn holds(&self, value: f64) -> bool {
+    pub(super) fn contains(&self, value: f64) -> bool {
         (self.from..=self.to).contains(&value)
     }
 }
@@ -82,11 +82,11 @@ pub(super) fn round_step(about: f64) -> f64 {
 }
 
 pub(super) fn percent(part: f64) -> String {
-    format!("{}%", number(100.0 * part, 2))
+    format!("{}%", format_number(100.0 * part, 2))
 }
 
 /// Formats a number with up to `digits` decimals and no trailing zeros.
-pub(super) fn number(value: f64, digits: usize) -> String {
+pub(super) fn format_number(value: f64, digits: usize) -> String {
     let text = format!("{value:.digits$}");
     match text.contains('.') {
         true => text.trim_end_matches('0').trim_end_matches('.').to_owned(),
@@ -95,54 +95,53 @@ pub(super) fn number(value: f64, digits: usize) -> String {
 }
 
 /// Formats a duration for display: rounded, in milliseconds below one second and in seconds above.
-pub(super) fn ms(value: f64) -> String {
+pub(super) fn format_duration(value: f64) -> String {
     match value {
-        9950.0.. => format!("{}{NO_BREAK}s", number(value / 1000.0, 1)),
-        1000.0.. => format!("{}{NO_BREAK}s", number(value / 1000.0, 2)),
+        9950.0.. => format!("{}{NO_BREAK}s", format_number(value / 1000.0, 1)),
+        1000.0.. => format!("{}{NO_BREAK}s", format_number(value / 1000.0, 2)),
         9.95.. => format!("{value:.0}{NO_BREAK}ms"),
-        _ => format!("{}{NO_BREAK}ms", number(value, 1)),
+        _ => format!("{}{NO_BREAK}ms", format_number(value, 1)),
     }
 }
 
-pub(super) fn megabytes(value: f64) -> String {
+pub(super) fn format_megabytes(value: f64) -> String {
     format!("{}{NO_BREAK}MB", thousands(value.round() as u64))
 }
 
-/// Concatenates markup fragments.
-pub(super) fn all(parts: impl IntoIterator<Item = Markup>) -> Markup {
+pub(super) fn concat_markup(parts: impl IntoIterator<Item = Markup>) -> Markup {
     html! { @for part in parts { (part) } }
 }
 
 /// An SVG text element at (`x`, `y`), shifted horizontally by `dx` pixels.
 pub(super) fn text(x: &str, y: f64, content: impl Render, classes: &str, dx: i32) -> Markup {
     let class = Some(classes).filter(|it| !it.is_empty());
-    html! { text x=(x) y=(number(y, 1)) dx=[(dx != 0).then_some(dx)] class=[class] { (content) } }
+    html! { text x=(x) y=(format_number(y, 1)) dx=[(dx != 0).then_some(dx)] class=[class] { (content) } }
 }
 
-pub(super) fn vertical(x: &str, from: f64, to: f64, classes: &str) -> Markup {
-    html! { line x1=(x) x2=(x) y1=(number(from, 1)) y2=(number(to, 1)) class=(classes) {} }
+pub(super) fn vertical_line(x: &str, from: f64, to: f64, classes: &str) -> Markup {
+    html! { line x1=(x) x2=(x) y1=(format_number(from, 1)) y2=(format_number(to, 1)) class=(classes) {} }
 }
 
-pub(super) fn horizontal(from: &str, to: &str, y: f64, classes: &str) -> Markup {
-    html! { line x1=(from) x2=(to) y1=(number(y, 1)) y2=(number(y, 1)) class=(classes) {} }
+pub(super) fn horizontal_line(from: &str, to: &str, y: f64, classes: &str) -> Markup {
+    html! { line x1=(from) x2=(to) y1=(format_number(y, 1)) y2=(format_number(y, 1)) class=(classes) {} }
 }
 
-fn title(tip: &str) -> Markup {
+fn tooltip(tip: &str) -> Markup {
     html! { @if !tip.is_empty() { title { (tip) } } }
 }
 
 /// Draws the plot marker of a system under test at (`x`, `y`), with the tooltip `tip`.
-pub(super) fn mark(style: &str, x: &str, y: f64, classes: &str, tip: &str) -> Markup {
-    html! { use href={ "#" (style) } x=(x) y=(number(y, 1)) class=(classes) { (title(tip)) } }
+pub(super) fn plot_marker(style: &str, x: &str, y: f64, classes: &str, tip: &str) -> Markup {
+    html! { use href={ "#" (style) } x=(x) y=(format_number(y, 1)) class=(classes) { (tooltip(tip)) } }
 }
 
 pub(super) fn bar(x: &str, width: &str, y: f64, height: f64, classes: &str, tip: &str) -> Markup {
-    let (y, height) = (number(y, 1), number(height, 1));
-    html! { rect x=(x) width=(width) y=(y) height=(height) class=(classes) { (title(tip)) } }
+    let (y, height) = (format_number(y, 1), format_number(height, 1));
+    html! { rect x=(x) width=(width) y=(y) height=(height) class=(classes) { (tooltip(tip)) } }
 }
 
 /// The CSS class and tooltip data of a plot that shows one system under test.
-pub(super) struct OfSystem<'a> {
+pub(super) struct SystemPlotAttributes<'a> {
     pub style: &'a str,
     /// The key of the data series that `page.js` shows in tooltips.
     pub series: Option<String>,
@@ -155,12 +154,12 @@ pub(super) fn plot(
     inner: Markup,
     label: &str,
     padding: &str,
-    of: Option<OfSystem<'_>>,
+    of: Option<SystemPlotAttributes<'_>>,
 ) -> Markup {
     let (class, series) = of.map(|it| (it.style, it.series)).unzip();
     html! {
         div.plot style={ "padding:" (padding) } {
-            svg height=(number(height, 1)) role="img" aria-label=(label) class=[class] data-series=[series.flatten()] {
+            svg height=(format_number(height, 1)) role="img" aria-label=(label) class=[class] data-series=[series.flatten()] {
                 (inner)
             }
         }
@@ -168,8 +167,8 @@ pub(super) fn plot(
 }
 
 /// Wraps paths in an SVG whose x range of 0 to 1000 stretches to the plot's width.
-pub(super) fn stretch(height: f64, paths: Markup) -> Markup {
-    let height = number(height, 1);
+pub(super) fn stretched_svg(height: f64, paths: Markup) -> Markup {
+    let height = format_number(height, 1);
     html! {
         svg viewBox={ "0 0 1000 " (height) } width="100%" height=(height) preserveAspectRatio="none" { (paths) }
     }
@@ -181,11 +180,11 @@ pub(super) fn line(points: &[(f64, Option<f64>)], scale: Scale, height: f64, are
     let (mut stroke, mut fill) = (String::new(), String::new());
     for part in points.split(|(_, y)| y.is_none()).filter(|part| !part.is_empty()) {
         let place = |(x, y): &(f64, Option<f64>)| {
-            let x = number(1000.0 * scale.part(*x), 1);
-            format!("{x} {}", number(y.unwrap_or(0.0).clamp(-2.0, height), 1))
+            let x = format_number(1000.0 * scale.fraction(*x), 1);
+            format!("{x} {}", format_number(y.unwrap_or(0.0).clamp(-2.0, height), 1))
         };
         let path = part.iter().map(place).collect::<Vec<_>>().join("L");
-        let edge = |(x, _): &(f64, Option<f64>)| number(1000.0 * scale.part(*x), 1);
+        let edge = |(x, _): &(f64, Option<f64>)| format_number(1000.0 * scale.fraction(*x), 1);
         let (first, last) = (edge(&part[0]), edge(&part[part.len() - 1]));
         let _ = write!(fill, "M{path}L{last} {height}L{first} {height}Z");
         let _ = write!(stroke, "M{path}");
@@ -195,7 +194,7 @@ pub(super) fn line(points: &[(f64, Option<f64>)], scale: Scale, height: f64, are
 
 /// Lays out the values as a beeswarm plot. Returns each value with the vertical shift, in pixels,
 /// that keeps its dot from overlapping others.
-pub(super) fn swarm(values: &[f64], scale: Scale) -> Vec<(f64, f64)> {
+pub(super) fn beeswarm_layout(values: &[f64], scale: Scale) -> Vec<(f64, f64)> {
     /// The assumed plot width and the dot radius, in pixels.
     const WIDTH: f64 = 520.0;
     const RADIUS: f64 = 4.4;
@@ -203,7 +202,7 @@ pub(super) fn swarm(values: &[f64], scale: Scale) -> Vec<(f64, f64)> {
     sorted.sort_by(f64::total_cmp);
     let mut placed: Vec<(f64, f64, f64)> = Vec::new();
     for value in sorted {
-        let x = scale.part(value) * WIDTH;
+        let x = scale.fraction(value) * WIDTH;
         let free = |y: &f64| {
             placed.iter().all(|(other, shift, _)| {
                 (x - other).powi(2) + (y - shift).powi(2) >= (2.0 * RADIUS).powi(2)
@@ -221,8 +220,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_have_three_figures_at_most() {
-        let texts = [4.26, 105.2, 1204.0, 10_216.0, 0.0].map(|it| ms(it).replace(NO_BREAK, " "));
+    fn durations_are_shown_with_at_most_three_significant_digits() {
+        let texts = [4.26, 105.2, 1204.0, 10_216.0, 0.0]
+            .map(|it| format_duration(it).replace(NO_BREAK, " "));
         assert_eq!(texts, ["4.3 ms", "105 ms", "1.2 s", "10.2 s", "0 ms"]);
     }
 
@@ -237,8 +237,8 @@ mod tests {
     }
 
     #[test]
-    fn dots_do_not_cover_each_other() {
-        let dots = swarm(&[100.0, 100.0, 100.0, 200.0], Scale::linear(0.0, 260.0));
+    fn beeswarm_dots_do_not_overlap() {
+        let dots = beeswarm_layout(&[100.0, 100.0, 100.0, 200.0], Scale::linear(0.0, 260.0));
         assert_eq!(dots.iter().filter(|(_, shift)| *shift == 0.0).count(), 2);
     }
 }

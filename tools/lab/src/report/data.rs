@@ -1,21 +1,23 @@
-//! Aggregates the results of all repetitions of an experiment into the report data, from which the
-//! HTML page, the terminal table and the `-o json` output are rendered.
+//! Aggregates the results of all repeats into the report data, from which the HTML page, the
+//! terminal table and the `-o json` output are rendered.
 
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use super::differences::{self, Difference};
-use super::not_shown::not_shown;
-use crate::experiment::{Limits, Measure, Timeouts};
+use super::differences::{self, ConditionDifference};
+use super::not_shown::caveats;
+use crate::experiment::{Limits, MeasuredOperation, Timeouts};
 use crate::run::cycle::{
-    Anomaly, Checks, CloseUp, Cost, Cycle, Event, Group, Judge, Offending, Phases, Share, Timeline,
-    Unobserved,
+    AcksAroundFault, Anomaly, CheckerSelfTest, ClusterEvent, ClusterResourceUsage,
+    ConsumerGroupStats, FailoverPhases, IncompleteMetrics, LostRecord, RepeatResult, ResourceUsage,
+    Timeline, ViolationCounts,
 };
 use crate::run::{
-    Conditions, CriticalPath, Elections, Host, Latencies, Plan, Replay, Results, Setup, cycle::Gaps,
+    ClusterSetup, CriticalPath, Elections, HostInfo, Latencies, Replay, RunPlan, RunResults,
+    TestConditions, cycle::LongestGaps,
 };
-use history::Judgement;
+use history::VerdictKind;
 
 /// The final report of a run. The field names are stable, because scripts read them.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -24,17 +26,17 @@ pub struct Report {
     pub experiment: String,
     /// A short description of the experiment.
     pub about: String,
-    /// The combined result (pass, fail or unknown) of all repetitions of the experiment.
-    pub verdict: Judgement,
-    /// The result of each repetition of the experiment, in execution order.
-    pub runs: Vec<Run>,
+    /// The combined result (pass, fail or unknown) of all repeats.
+    pub verdict: VerdictKind,
+    /// The result of each repeat, in execution order.
+    pub runs: Vec<RepeatSummary>,
     /// The path of the HTML report.
     pub report: PathBuf,
     /// The seed of all random choices.
     pub seed: u64,
     /// The kind of client operation whose stalls are compared between the systems under test:
     /// writes, reads, consumer group reads or admin requests.
-    pub measure: Measure,
+    pub measure: MeasuredOperation,
     /// The failure detection timeouts.
     pub timeouts: Timeouts,
     /// The experiment's upper bounds on stalls and latency.
@@ -43,12 +45,12 @@ pub struct Report {
     /// come first.
     pub systems: Vec<SystemReport>,
     /// The acknowledged records that were lost.
-    pub offending: Vec<OffendingOf>,
-    /// The cluster events, such as faults and leader changes, from the repetition in which the most
+    pub offending: Vec<LostRecordInRepeat>,
+    /// The cluster events, such as faults and leader changes, from the repeat in which the most
     /// records violated a guarantee.
-    pub events: Vec<Event>,
+    pub events: Vec<ClusterEvent>,
     /// Caveats: skipped systems, and anything else that this run did not test.
-    pub not_shown: Vec<NotShown>,
+    pub not_shown: Vec<Caveat>,
     /// Whether the run was interrupted.
     pub interrupted: bool,
     /// The start time, formatted for display.
@@ -59,16 +61,16 @@ pub struct Report {
     #[serde(default)]
     pub ended_ms: i64,
     /// The machine that the experiment ran on.
-    pub host: Host,
+    pub host: HostInfo,
     /// For each system under test, its name and its non-default settings as (key, value) pairs.
     pub settings: Vec<(String, Vec<(String, String)>)>,
     /// Whether the stall and latency limits apply only to Janus, and not to the other systems under
     /// test. Defaults to true when reading a report that lacks this field.
-    #[serde(default = "always")]
+    #[serde(default = "default_true")]
     pub limits_only_janus: bool,
     /// The systems under test that were skipped, each with the reason.
     #[serde(default)]
-    pub left_out: Vec<NotShown>,
+    pub left_out: Vec<Caveat>,
     /// The command lines that reproduce the results: one for a single run, or one per run if the
     /// report compares several runs.
     #[serde(default)]
@@ -76,16 +78,16 @@ pub struct Report {
     /// The test conditions, such as the replication factor, that differed between the compared
     /// systems.
     #[serde(default)]
-    pub differences: Vec<Difference>,
+    pub differences: Vec<ConditionDifference>,
 }
 
-fn always() -> bool {
+fn default_true() -> bool {
     true
 }
 
-/// The result of one repetition of the experiment on one system under test.
+/// The part of a `RepeatResult` that `report.json` lists.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Run {
+pub struct RepeatSummary {
     /// Janus's metadata mode, `raft` or `zookeeper`. `null` for other systems.
     pub mode: Option<String>,
     /// `janus`, or the ID of another system, such as `kafka-4.3`.
@@ -94,23 +96,23 @@ pub struct Run {
     /// initial metadata mode, such as `raft`.
     #[serde(default)]
     pub system_id: String,
-    /// Which repetition of the experiment this is, starting at 1.
+    /// Starts at 1.
     pub repeat: u32,
     /// A digest of the Janus server binaries that were tested.
     #[serde(default)]
     pub build: String,
     /// The random seed of the whole run.
     pub seed: u64,
-    /// Whether this repetition of the experiment passed, failed or was inconclusive.
-    pub verdict: Judgement,
-    /// The reasons why this repetition of the experiment did not pass.
+    /// Whether this repeat passed, failed or was inconclusive.
+    pub verdict: VerdictKind,
+    /// The reasons why this repeat did not pass.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub reasons: Vec<String>,
     /// The number of acknowledged records.
     pub acknowledged: u64,
     /// The violation count of each guarantee.
     #[serde(flatten)]
-    pub checks: Checks,
+    pub checks: ViolationCounts,
     /// The longest stall that producers saw.
     pub write_gap_ms: f64,
     /// The longest stall that consumers saw.
@@ -118,10 +120,10 @@ pub struct Run {
     /// The longest time without a successful administrative request.
     pub admin_gap_ms: f64,
     /// The outage, broken down by failover phase.
-    pub phases_ms: Phases,
+    pub phases_ms: FailoverPhases,
     /// The names of the metrics that were not fully measured, and so are only lower bounds.
     #[serde(default)]
-    pub unobserved: Unobserved,
+    pub unobserved: IncompleteMetrics,
     /// How long the fault stalled the operations that the experiment measures: writes, reads or
     /// admin requests.
     #[serde(default)]
@@ -134,14 +136,14 @@ pub struct Run {
     pub false_failovers: Option<u64>,
     /// The total resource usage of the servers.
     #[serde(default)]
-    pub cost: Cost,
-    /// The command line that reruns only this repetition. Set only if the repetition did not pass.
+    pub cost: ClusterResourceUsage,
+    /// The command line that reruns only this repeat. Set only if the repeat did not pass.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
     /// The consumer group's stall, rebalances and redeliveries. `null` if the workload has no
     /// group.
     #[serde(default)]
-    pub group: Option<Group>,
+    pub group: Option<ConsumerGroupStats>,
     /// Each kind of anomaly that was found, with its evidence.
     #[serde(default)]
     pub anomalies: Vec<Anomaly>,
@@ -157,8 +159,8 @@ pub struct Run {
     pub elections: Elections,
 }
 
-/// All measurements of one system under test. Each list of measurements has one entry per
-/// repetition that passed or failed; inconclusive repetitions are omitted.
+/// All measurements of one system under test. Each list of measurements has one entry per repeat
+/// that passed or failed; inconclusive repeats are omitted.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct SystemReport {
     /// The system's ID in file names and flags, such as `raft`, `zookeeper` or `kafka-4.3`.
@@ -167,60 +169,60 @@ pub struct SystemReport {
     pub name: String,
     /// The number of acknowledged records in all repeats.
     pub acknowledged: u64,
-    /// The longest producer stall in each repetition of the experiment.
+    /// The longest producer stall in each repeat.
     pub write_gap_ms: Vec<f64>,
-    /// The longest consumer stall in each repetition of the experiment.
+    /// The longest consumer stall in each repeat.
     pub read_gap_ms: Vec<f64>,
-    /// The longest stall of admin requests in each repetition of the experiment.
+    /// The longest stall of admin requests in each repeat.
     pub admin_gap_ms: Vec<f64>,
-    /// For each repetition, the time from the end of the fault until every replica was in sync.
+    /// For each repeat, the time from the end of the fault until every replica was in sync.
     pub complete_ms: Vec<f64>,
-    /// Details of the repetition whose longest stall is the median across all repetitions.
+    /// Details of the repeat whose longest stall is the median across all repeats.
     pub median: Option<MedianRepeat>,
     /// The write stalls of each partition, aggregated over the repeats.
     pub partitions: Vec<PartitionReport>,
     /// The violation counts, summed over all repeats.
-    pub checks: Checks,
-    /// The consistency checker's self-test in the first repetition: whether the checker detected a
+    pub checks: ViolationCounts,
+    /// The consistency checker's self-test in the first repeat: whether the checker detected a
     /// deliberately removed record.
-    pub judge: Judge,
+    pub judge: CheckerSelfTest,
     /// The checker's self-test results, as (passed, attempted). Each self-test removes a record and
     /// expects it to be reported as lost.
     pub noticed: (usize, usize),
-    /// The servers' resource usage in the repetition with the median stall.
-    pub cost: Cost,
-    /// The duration of the stall that the fault caused, for each repetition of the experiment.
+    /// The servers' resource usage in the repeat with the median stall.
+    pub cost: ClusterResourceUsage,
+    /// The duration of the stall that the fault caused, for each repeat.
     #[serde(default)]
     pub outage_ms: Vec<f64>,
-    /// The names of the metrics that were not fully measured in at least one repetition, and so are
+    /// The names of the metrics that were not fully measured in at least one repeat, and so are
     /// only lower bounds.
     #[serde(default)]
-    pub unobserved: Unobserved,
-    /// The cluster size and topic configuration, as reported by the cluster in the first repetition
-    /// in which they could be queried.
+    pub unobserved: IncompleteMetrics,
+    /// The cluster size and topic configuration, as reported by the cluster in the first repeat in
+    /// which they could be queried.
     #[serde(default)]
-    pub setup: Setup,
+    pub setup: ClusterSetup,
     /// The broker session timeout, as set by the lab or declared in an external cluster's TOML
     /// file.
     #[serde(default)]
     pub session_ms: Option<u32>,
-    /// The consumer group's longest stall in each repetition of the experiment.
+    /// The consumer group's longest stall in each repeat.
     #[serde(default)]
     pub group_gap_ms: Vec<f64>,
     /// The faults, timeouts and settings with which the system was tested. `None` in reports from
     /// releases that did not record them.
     #[serde(default)]
-    pub conditions: Option<Conditions>,
-    /// The repetition that the report plays back as per-server timelines: the first one that did
-    /// not pass, or else the one with the median stall.
+    pub conditions: Option<TestConditions>,
+    /// The repeat that the report plays back as per-server timelines: the first one that did not
+    /// pass, or else the one with the median stall.
     #[serde(default)]
-    pub replayed: Option<Replayed>,
+    pub replayed: Option<ReplayedRepeat>,
 }
 
-/// The repetition of the experiment that the report plays back as per-server timelines.
+/// The report plays this repeat back as per-server timelines.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Replayed {
-    /// Which repetition of the experiment this is, starting at 1.
+pub struct ReplayedRepeat {
+    /// Starts at 1.
     pub repeat: u32,
     /// Each server's timeline of events, which the HTML report plays back.
     pub replay: Replay,
@@ -230,26 +232,26 @@ pub struct Replayed {
     pub critical_path: Option<CriticalPath>,
 }
 
-/// The repetition whose longest stall is the median across all repetitions. The report charts it.
+/// The repeat whose longest stall is the median across all repeats. The report charts it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct MedianRepeat {
-    /// Which repetition of the experiment this is, starting at 1.
+    /// Starts at 1.
     pub repeat: u32,
-    /// A description of the first fault that was injected in this repetition.
+    /// A description of the first fault that was injected in this repeat.
     pub what: String,
     /// When the last fault was healed, in seconds since the first fault.
     pub until_s: Option<f64>,
-    /// The longest client stall in this repetition, for the kind of operation that the experiment
+    /// The longest client stall in this repeat, for the kind of operation that the experiment
     /// measures.
     pub gap_ms: f64,
     /// How long the client had already been stalled when the fault was injected.
     pub before_ms: f64,
     /// The duration of the outage after the fault, by failover phase.
-    pub phases_ms: Phases,
-    /// Throughput and latency over time, for the whole of this repetition.
+    pub phases_ms: FailoverPhases,
+    /// Throughput and latency over time, for the whole of this repeat.
     pub timeline: Timeline,
     /// The acknowledgements around the fault.
-    pub close_up: CloseUp,
+    pub close_up: AcksAroundFault,
     /// The chain of server events that determined the outage's duration. `null` if the system's
     /// servers do not record such events.
     #[serde(default)]
@@ -261,8 +263,7 @@ pub struct MedianRepeat {
 pub struct PartitionReport {
     /// The partition index.
     pub id: i32,
-    /// Whether an injected fault targeted the partition's leader in most repetitions of the
-    /// experiment.
+    /// Whether an injected fault targeted the partition's leader in most repeats.
     pub led: bool,
     /// The median and maximum, across repeats, of the partition's longest write stall.
     pub gap_ms: MedianAndWorst,
@@ -275,20 +276,18 @@ pub struct MedianAndWorst {
     pub worst: f64,
 }
 
-/// A record that violates a guarantee, with the system under test and the repetition in which it
-/// was found.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct OffendingOf {
+pub struct LostRecordInRepeat {
     /// The ID of the system under test, such as `raft` or `kafka-4.3`.
     pub system: String,
     pub repeat: u32,
     #[serde(flatten)]
-    pub record: Offending,
+    pub record: LostRecord,
 }
 
-/// A caveat in the report: a scenario or system that the run did not test, and why.
+/// A scenario or system that the run did not test, and why.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct NotShown {
+pub struct Caveat {
     /// The scenario or system that is not covered.
     pub what: String,
     /// Why the run did not test this scenario or system.
@@ -303,39 +302,36 @@ pub fn median(values: &[f64]) -> Option<f64> {
     Some((low + high) / 2.0)
 }
 
-/// The largest value, 0 without any.
-pub fn worst(values: &[f64]) -> f64 {
+pub fn max_or_zero(values: &[f64]) -> f64 {
     values.iter().copied().fold(0.0, f64::max)
 }
 
-/// Combines verdicts: fail if any failed, otherwise unknown if any is unknown or there are none.
-pub fn together(verdicts: impl Iterator<Item = Judgement>) -> Judgement {
-    let verdicts: Vec<Judgement> = verdicts.collect();
+/// Fail if any failed, otherwise unknown if any is unknown or there are none.
+pub fn combine_verdicts(verdicts: impl Iterator<Item = VerdictKind>) -> VerdictKind {
+    let verdicts: Vec<VerdictKind> = verdicts.collect();
     match verdicts.as_slice() {
-        all if all.contains(&Judgement::Fail) => Judgement::Fail,
-        all if all.is_empty() || all.contains(&Judgement::Unknown) => Judgement::Unknown,
-        _ => Judgement::Pass,
+        all if all.contains(&VerdictKind::Fail) => VerdictKind::Fail,
+        all if all.is_empty() || all.contains(&VerdictKind::Unknown) => VerdictKind::Unknown,
+        _ => VerdictKind::Pass,
     }
 }
 
 impl Report {
-    /// Counts the repetitions of the experiment whose result is `verdict`.
-    pub(super) fn count(&self, verdict: Judgement) -> usize {
+    pub(super) fn count_with_verdict(&self, verdict: VerdictKind) -> usize {
         self.runs.iter().filter(|run| run.verdict == verdict).count()
     }
 
     /// The display name of the system that `run` tested.
-    pub(super) fn name_of<'a>(&'a self, run: &'a Run) -> &'a str {
-        self.systems.iter().find(|system| run.is_of(system)).map_or(&run.system, |it| &it.name)
+    pub(super) fn system_name_of<'a>(&'a self, run: &'a RepeatSummary) -> &'a str {
+        self.systems.iter().find(|system| run.ran_on(system)).map_or(&run.system, |it| &it.name)
     }
 
-    /// Formats the run's start time and duration.
-    pub(super) fn when(&self) -> String {
-        super::page::when(&self.began, self.seconds)
+    pub(super) fn format_start_and_duration(&self) -> String {
+        super::page::format_start_and_duration(&self.began, self.seconds)
     }
 
     /// Aggregates the results of all repeats.
-    pub fn new(plan: &Plan, results: &Results) -> Self {
+    pub fn new(plan: &RunPlan, results: &RunResults) -> Self {
         let experiment = &plan.experiment;
         let cycles = &results.cycles;
         let mut ids: Vec<&str> = Vec::new();
@@ -348,32 +344,32 @@ impl Report {
         let of = |id: &str| cycles.iter().filter(|it| it.system == id).collect::<Vec<_>>();
         let telling = cycles.iter().max_by_key(|it| (it.offending.len(), !it.reasons.is_empty()));
         let offending = cycles.iter().flat_map(|cycle| {
-            cycle.offending.iter().map(|record| OffendingOf {
+            cycle.offending.iter().map(|record| LostRecordInRepeat {
                 system: cycle.system.clone(),
                 repeat: cycle.repeat,
                 record: record.clone(),
             })
         });
-        let mut verdict = together(cycles.iter().map(|cycle| cycle.verdict));
+        let mut verdict = combine_verdicts(cycles.iter().map(|cycle| cycle.verdict));
         let systems: Vec<_> = ids.into_iter().map(|id| SystemReport::of(&of(id), plan)).collect();
-        if (results.interrupted || !results.left_out.is_empty()) && verdict == Judgement::Pass {
-            verdict = Judgement::Unknown;
+        if (results.interrupted || !results.left_out.is_empty()) && verdict == VerdictKind::Pass {
+            verdict = VerdictKind::Unknown;
         }
         Self {
             experiment: experiment.name.clone(),
             about: experiment.about.clone(),
             verdict,
-            runs: cycles.iter().map(|cycle| Run::of(cycle, plan)).collect(),
+            runs: cycles.iter().map(|cycle| RepeatSummary::of(cycle, plan)).collect(),
             report: plan.folder.path().join("report.html"),
             seed: experiment.seed,
             measure: experiment.measure,
             timeouts: experiment.timeouts,
             limits: experiment.limits.clone(),
-            differences: differences::between(&systems),
+            differences: differences::find_differences(&systems),
             systems,
             offending: offending.collect(),
             events: telling.map(|cycle| cycle.events.clone()).unwrap_or_default(),
-            not_shown: not_shown(experiment, results),
+            not_shown: caveats(experiment, results),
             interrupted: results.interrupted,
             began: results.began.strftime("%-d %B %Y, %H:%M").to_string(),
             seconds: results.took.as_secs(),
@@ -385,16 +381,15 @@ impl Report {
                 .left_out
                 .iter()
                 .cloned()
-                .map(|(what, why)| NotShown { what, why })
+                .map(|(what, why)| Caveat { what, why })
                 .collect(),
-            commands: vec![plan.invocation.line()],
+            commands: vec![plan.invocation.command_line()],
         }
     }
 }
 
-impl Run {
-    /// Whether this result was measured on the system under test `system`.
-    pub fn is_of(&self, system: &SystemReport) -> bool {
+impl RepeatSummary {
+    pub fn ran_on(&self, system: &SystemReport) -> bool {
         match self.system_id.as_str() {
             // A report from an older release has no `system_id`, so match by metadata mode or
             // system name instead.
@@ -403,9 +398,10 @@ impl Run {
         }
     }
 
-    fn of(cycle: &Cycle, plan: &Plan) -> Self {
-        let Gaps { write_ms, read_ms, admin_ms, complete_ms } = cycle.gaps;
-        let command = || plan.invocation.of_repeat(cycle.repeat, cycle.mode.as_deref()).line();
+    fn of(cycle: &RepeatResult, plan: &RunPlan) -> Self {
+        let LongestGaps { write_ms, read_ms, admin_ms, complete_ms } = cycle.gaps;
+        let command =
+            || plan.invocation.for_repeat(cycle.repeat, cycle.mode.as_deref()).command_line();
         Self {
             mode: cycle.mode.clone(),
             system: if cycle.mode.is_some() { "janus".into() } else { cycle.system.clone() },
@@ -428,7 +424,7 @@ impl Run {
             cost: cycle.cost,
             latency: cycle.latency.clone(),
             elections: cycle.elections.clone(),
-            command: (cycle.verdict != Judgement::Pass).then(command),
+            command: (cycle.verdict != VerdictKind::Pass).then(command),
             group: cycle.group,
             anomalies: cycle.anomalies.clone(),
             critical_path: cycle.critical_path.clone(),
@@ -438,27 +434,28 @@ impl Run {
 
 impl SystemReport {
     /// The longest stall of each repeat, for the operations that `measure` selects.
-    pub(super) fn gaps(&self, measure: Measure) -> &[f64] {
+    pub(super) fn gaps(&self, measure: MeasuredOperation) -> &[f64] {
         match measure {
-            Measure::Writes => &self.write_gap_ms,
-            Measure::Reads => &self.read_gap_ms,
-            Measure::Group => &self.group_gap_ms,
-            Measure::Admin => &self.admin_gap_ms,
+            MeasuredOperation::Writes => &self.write_gap_ms,
+            MeasuredOperation::Reads => &self.read_gap_ms,
+            MeasuredOperation::Group => &self.group_gap_ms,
+            MeasuredOperation::Admin => &self.admin_gap_ms,
         }
     }
 
-    /// Aggregates the results of all repetitions on one system under test. The stall statistics
-    /// exclude inconclusive repetitions.
-    fn of(cycles: &[&Cycle], plan: &Plan) -> Self {
+    /// Aggregates the results of all repeats on one system under test. The stall statistics exclude
+    /// inconclusive repeats.
+    fn of(cycles: &[&RepeatResult], plan: &RunPlan) -> Self {
         let measure = plan.experiment.measure;
-        let counted = cycles.iter().copied().filter(|cycle| cycle.verdict != Judgement::Unknown);
-        let counted: Vec<&Cycle> = counted.collect();
-        let gaps = |of: fn(&Gaps) -> f64| counted.iter().map(|cycle| of(&cycle.gaps)).collect();
+        let counted = cycles.iter().copied().filter(|cycle| cycle.verdict != VerdictKind::Unknown);
+        let counted: Vec<&RepeatResult> = counted.collect();
+        let gaps =
+            |of: fn(&LongestGaps) -> f64| counted.iter().map(|cycle| of(&cycle.gaps)).collect();
         let mut by_gap = counted.clone();
         by_gap.sort_by(|one, other| one.gap_ms(measure).total_cmp(&other.gap_ms(measure)));
         let median_repeat = by_gap.get((by_gap.len().max(1) - 1) / 2).copied();
         let first = cycles.first();
-        let not_passed = cycles.iter().copied().filter(|it| it.verdict != Judgement::Pass);
+        let not_passed = cycles.iter().copied().filter(|it| it.verdict != VerdictKind::Pass);
         let system =
             plan.systems.iter().find(|system| first.is_some_and(|it| it.system == system.id()));
         let setup = cycles.iter().map(|cycle| &cycle.setup).find(|it| it.brokers.is_some());
@@ -471,19 +468,21 @@ impl SystemReport {
             admin_gap_ms: gaps(|it| it.admin_ms),
             complete_ms: counted.iter().filter_map(|cycle| cycle.gaps.complete_ms).collect(),
             median: median_repeat.map(|cycle| MedianRepeat::of(cycle, measure)),
-            partitions: partitions(&counted),
-            checks: cycles.iter().fold(Checks::default(), |sum, cycle| sum.plus(&cycle.checks)),
+            partitions: partition_reports(&counted),
+            checks: cycles
+                .iter()
+                .fold(ViolationCounts::default(), |sum, cycle| sum.plus(&cycle.checks)),
             judge: first.map(|it| it.judge.clone()).unwrap_or_default(),
             noticed: (cycles.iter().filter(|it| it.judge.noticed).count(), cycles.len()),
             cost: median_repeat.map(|cycle| cycle.cost).unwrap_or_default(),
             outage_ms: counted.iter().filter_map(|cycle| cycle.outage_ms).collect(),
-            unobserved: Unobserved::of_any(cycles.iter().map(|cycle| &cycle.unobserved)),
+            unobserved: IncompleteMetrics::union(cycles.iter().map(|cycle| &cycle.unobserved)),
             setup: setup.cloned().unwrap_or_default(),
             session_ms: system.map(|system| system.session_ms()),
             group_gap_ms: counted.iter().filter_map(|cycle| Some(cycle.group?.gap_ms)).collect(),
             conditions: cycles.iter().find_map(|cycle| cycle.conditions.clone()),
             replayed: not_passed.chain(median_repeat).find_map(|it| {
-                Some(Replayed {
+                Some(ReplayedRepeat {
                     repeat: it.repeat,
                     replay: it.replay.clone()?,
                     critical_path: it.critical_path.clone(),
@@ -494,7 +493,7 @@ impl SystemReport {
 }
 
 impl MedianRepeat {
-    fn of(cycle: &Cycle, measure: Measure) -> Self {
+    fn of(cycle: &RepeatResult, measure: MeasuredOperation) -> Self {
         Self {
             repeat: cycle.repeat,
             what: cycle.faults.first().map(|fault| fault.what.clone()).unwrap_or_default(),
@@ -509,7 +508,7 @@ impl MedianRepeat {
     }
 }
 
-fn partitions(cycles: &[&Cycle]) -> Vec<PartitionReport> {
+fn partition_reports(cycles: &[&RepeatResult]) -> Vec<PartitionReport> {
     let ids = cycles.first().into_iter().flat_map(|cycle| &cycle.partitions).map(|it| it.id);
     let report = |id: i32| {
         let all = cycles.iter().flat_map(|cycle| &cycle.partitions).filter(|it| it.id == id);
@@ -517,31 +516,34 @@ fn partitions(cycles: &[&Cycle]) -> Vec<PartitionReport> {
         PartitionReport {
             id,
             led: led.iter().filter(|led| **led).count() * 2 > led.len(),
-            gap_ms: MedianAndWorst { median: median(&gaps).unwrap_or(0.0), worst: worst(&gaps) },
+            gap_ms: MedianAndWorst {
+                median: median(&gaps).unwrap_or(0.0),
+                worst: max_or_zero(&gaps),
+            },
         }
     };
     ids.map(report).collect()
 }
 
-impl Cycle {
-    fn gap_ms(&self, measure: Measure) -> f64 {
+impl RepeatResult {
+    fn gap_ms(&self, measure: MeasuredOperation) -> f64 {
         match measure {
-            Measure::Writes => self.gaps.write_ms,
-            Measure::Reads => self.gaps.read_ms,
-            Measure::Group => self.group.map_or(0.0, |it| it.gap_ms),
-            Measure::Admin => self.gaps.admin_ms,
+            MeasuredOperation::Writes => self.gaps.write_ms,
+            MeasuredOperation::Reads => self.gaps.read_ms,
+            MeasuredOperation::Group => self.group.map_or(0.0, |it| it.gap_ms),
+            MeasuredOperation::Admin => self.gaps.admin_ms,
         }
     }
 }
 
-impl Cost {
+impl ClusterResourceUsage {
     /// The total resource usage of the servers.
-    pub(super) fn total(&self) -> Share {
-        Share { cpu_s: self.cpu_s, memory_mb: self.memory_mb, written_mb: self.written_mb }
+    pub(super) fn total(&self) -> ResourceUsage {
+        ResourceUsage { cpu_s: self.cpu_s, memory_mb: self.memory_mb, written_mb: self.written_mb }
     }
 }
 
-impl Checks {
+impl ViolationCounts {
     fn plus(&self, other: &Self) -> Self {
         Self {
             unknown: self.unknown + other.unknown,
@@ -565,15 +567,15 @@ mod tests {
 
     #[test]
     fn unknown_is_never_a_pass() {
-        use Judgement::{Fail, Pass, Unknown};
-        assert_eq!(together([Pass, Pass].into_iter()), Pass);
-        assert_eq!(together([Pass, Unknown].into_iter()), Unknown);
-        assert_eq!(together([Unknown, Fail].into_iter()), Fail);
-        assert_eq!(together([].into_iter()), Unknown);
+        use VerdictKind::{Fail, Pass, Unknown};
+        assert_eq!(combine_verdicts([Pass, Pass].into_iter()), Pass);
+        assert_eq!(combine_verdicts([Pass, Unknown].into_iter()), Unknown);
+        assert_eq!(combine_verdicts([Unknown, Fail].into_iter()), Fail);
+        assert_eq!(combine_verdicts([].into_iter()), Unknown);
     }
 
     #[test]
-    fn the_median_is_in_the_middle() {
+    fn the_median_handles_empty_odd_and_even_inputs() {
         assert_eq!(median(&[]), None);
         assert_eq!(median(&[3.0]), Some(3.0));
         assert_eq!(median(&[9.0, 1.0, 3.0]), Some(3.0));

@@ -9,24 +9,26 @@ use super::data::SystemReport;
 
 /// A test condition, such as the replication factor, that differs between the compared systems.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Difference {
+pub struct ConditionDifference {
     /// The condition's display name, such as `Replication factor`.
     pub condition: String,
     /// The test condition's value for each system, in order. `null` if it is not set or not known.
     pub values: Vec<Option<String>>,
 }
 
-pub(super) fn between<'a>(systems: impl IntoIterator<Item = &'a SystemReport>) -> Vec<Difference> {
-    let all: Vec<BTreeMap<String, String>> = systems.into_iter().map(flatten).collect();
+pub(super) fn find_differences<'a>(
+    systems: impl IntoIterator<Item = &'a SystemReport>,
+) -> Vec<ConditionDifference> {
+    let all: Vec<BTreeMap<String, String>> = systems.into_iter().map(flatten_conditions).collect();
     let names: BTreeSet<&String> = all.iter().flat_map(BTreeMap::keys).collect();
-    let rows = names.into_iter().map(|name| Difference {
+    let rows = names.into_iter().map(|name| ConditionDifference {
         condition: name.clone(),
         values: all.iter().map(|it| it.get(name).cloned()).collect(),
     });
     rows.filter(|row| row.values.iter().any(|value| *value != row.values[0])).collect()
 }
 
-fn flatten(system: &SystemReport) -> BTreeMap<String, String> {
+fn flatten_conditions(system: &SystemReport) -> BTreeMap<String, String> {
     let mut all: BTreeMap<String, String> = BTreeMap::new();
     let mut add = |name: &str, value: String| {
         all.entry(name.into()).and_modify(|it| *it += &format!("; {value}")).or_insert(value);

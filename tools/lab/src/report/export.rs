@@ -3,11 +3,11 @@
 use critical_path::Phase;
 use maud::{Markup, html};
 
-use super::data::{Report, Run};
-use history::Judgement;
+use super::data::{RepeatSummary, Report};
+use history::VerdictKind;
 
 /// One experiment's results within a CSV or JUnit export.
-pub(super) struct Part<'a> {
+pub(super) struct ExportedExperiment<'a> {
     /// The experiment's name.
     pub name: &'a str,
     /// The setting that a sweep varies, and its value in this run.
@@ -15,9 +15,9 @@ pub(super) struct Part<'a> {
     pub report: &'a Report,
 }
 
-/// The CSV columns for one repetition of the experiment, as (name, value) pairs. The value is
-/// `None` if it was not measured.
-fn columns(part: &Part<'_>, run: &Run) -> Vec<(String, Option<String>)> {
+/// The CSV columns for one repeat, as (name, value) pairs. The value is `None` if it was not
+/// measured.
+fn columns(part: &ExportedExperiment<'_>, run: &RepeatSummary) -> Vec<(String, Option<String>)> {
     let (setting, value) = part.point.unzip();
     let (verdict, reasons) = (run.verdict.to_string(), run.reasons.join("; "));
     let (repeat, seed) = (run.repeat.to_string(), run.seed.to_string());
@@ -26,7 +26,7 @@ fn columns(part: &Part<'_>, run: &Run) -> Vec<(String, Option<String>)> {
         ("experiment", Some(part.name)),
         ("setting", setting),
         ("value", value),
-        ("system", Some(part.report.name_of(run))),
+        ("system", Some(part.report.system_name_of(run))),
         ("mode", run.mode.as_deref()),
         ("repeat", Some(&repeat)),
         ("seed", Some(&seed)),
@@ -50,14 +50,14 @@ fn columns(part: &Part<'_>, run: &Run) -> Vec<(String, Option<String>)> {
         ("zookeeper_memory_mb", cost.zookeeper.map(|it| it.memory_mb)),
     ];
     let phase = |name: &str| format!("{}_ms", name.to_lowercase().replace(' ', "_"));
-    let phases = run.phases_ms.named().map(|(name, length)| (phase(name), length));
+    let phases = run.phases_ms.with_display_names().map(|(name, length)| (phase(name), length));
     let numbers = numbers.into_iter().map(|(name, value)| (name.to_owned(), value)).chain(phases);
     let numbers = numbers.map(|(name, value)| {
-        let value = run.unobserved.known(&name, value).flatten();
-        (name, value.map(|it| super::charts::number(it, 2)))
+        let value = run.unobserved.if_complete(&name, value).flatten();
+        (name, value.map(|it| super::charts::format_number(it, 2)))
     });
     let words = words.into_iter().map(|(name, it)| (name.to_owned(), it.map(str::to_owned)));
-    let phase_ms = |phase| run.critical_path.as_ref().map(|it| it.ms(phase));
+    let phase_ms = |phase| run.critical_path.as_ref().map(|it| it.phase_ms(phase));
     // Add new CSV columns at the end, so that existing columns keep their positions across
     // releases.
     let later = [
@@ -75,13 +75,14 @@ fn columns(part: &Part<'_>, run: &Run) -> Vec<(String, Option<String>)> {
         ("admin_p99_ms", run.latency.admin.map(|it| it.p99_ms)),
         ("needless_elections", run.elections.needless.map(|it| it as f64)),
     ];
-    let later =
-        later.map(|(name, value)| (name.to_owned(), value.map(|it| super::charts::number(it, 2))));
+    let later = later.map(|(name, value)| {
+        (name.to_owned(), value.map(|it| super::charts::format_number(it, 2)))
+    });
     words.chain(numbers).chain([("reasons".to_owned(), Some(reasons))]).chain(later).collect()
 }
 
 /// Renders a header and one row per repeat. Empty if no repeat was run.
-pub(super) fn csv(parts: &[Part<'_>]) -> String {
+pub(super) fn csv(parts: &[ExportedExperiment<'_>]) -> String {
     let mut table = String::new();
     for part in parts {
         for run in &part.report.runs {
@@ -97,7 +98,7 @@ pub(super) fn csv(parts: &[Part<'_>]) -> String {
 
 /// Renders JUnit XML. A failed repeat is a `failure`. An unknown result is an `error`, so that no
 /// CI system counts it as a pass.
-pub(super) fn junit(parts: &[Part<'_>]) -> String {
+pub(super) fn junit(parts: &[ExportedExperiment<'_>]) -> String {
     junit_document(html! { @for part in parts { (test_suite(part)) } })
 }
 
@@ -108,28 +109,29 @@ pub(super) fn junit_document(suites: Markup) -> String {
     format!("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n{}\n", text::escape_lines(&document))
 }
 
-fn test_suite(part: &Part<'_>) -> Markup {
+fn test_suite(part: &ExportedExperiment<'_>) -> Markup {
     let report = part.report;
     let name = match part.point {
         Some((setting, value)) => format!("{} {setting}={value}", part.name),
         None => part.name.to_owned(),
     };
     let incomplete = report.interrupted
-        || (report.verdict == Judgement::Unknown && report.count(Judgement::Unknown) == 0);
-    let errors = report.count(Judgement::Unknown) + usize::from(incomplete);
+        || (report.verdict == VerdictKind::Unknown
+            && report.count_with_verdict(VerdictKind::Unknown) == 0);
+    let errors = report.count_with_verdict(VerdictKind::Unknown) + usize::from(incomplete);
     let tests = report.runs.len() + report.left_out.len() + usize::from(incomplete);
     html! {
-        testsuite name=(name) tests=(tests) failures=(report.count(Judgement::Fail)) errors=(errors)
+        testsuite name=(name) tests=(tests) failures=(report.count_with_verdict(VerdictKind::Fail)) errors=(errors)
             skipped=(report.left_out.len()) time=(report.seconds) {
             @for run in &report.runs {
                 @let message = run.reasons.first().map_or("", String::as_str);
                 @let details = run.reasons.iter().chain(&run.command).cloned().collect::<Vec<_>>().join("\n");
-                testcase classname=(name) name={ (report.name_of(run)) ", repeat " (run.repeat) }
+                testcase classname=(name) name={ (report.system_name_of(run)) ", repeat " (run.repeat) }
                     time=(format!("{:.3}", run.cost.seconds)) {
                     @match run.verdict {
-                        Judgement::Pass => {}
-                        Judgement::Fail => { failure type="fail" message=(message) { (details) } }
-                        Judgement::Unknown => { error type="unknown" message=(message) { (details) } }
+                        VerdictKind::Pass => {}
+                        VerdictKind::Fail => { failure type="fail" message=(message) { (details) } }
+                        VerdictKind::Unknown => { error type="unknown" message=(message) { (details) } }
                     }
                 }
             }

@@ -2,13 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
-use super::data::{Report, together};
-use super::differences::Difference;
+use super::data::{Report, combine_verdicts};
+use super::differences::ConditionDifference;
 
 impl Report {
     /// Merges two reports. Systems that appear in both are labelled with the directory of their
     /// run.
-    pub(super) fn beside(self, other: Self, folders: [&Path; 2], report: PathBuf) -> Self {
+    pub(super) fn merge_with(self, other: Self, folders: [&Path; 2], report: PathBuf) -> Self {
         let [one, two] = folders.map(|folder| {
             let name = folder.file_name().unwrap_or(folder.as_os_str());
             name.to_string_lossy().into_owned()
@@ -22,10 +22,12 @@ impl Report {
         let measures = [&self, &other].into_iter().flat_map(|it| {
             vec![Some(format!("{:?}", it.measure).to_lowercase()); it.systems.len()]
         });
-        let measures = (self.measure != other.measure)
-            .then(|| Difference { condition: "Measured gap".into(), values: measures.collect() });
+        let measures = (self.measure != other.measure).then(|| ConditionDifference {
+            condition: "Measured gap".into(),
+            values: measures.collect(),
+        });
         let mut merged = Self {
-            verdict: together([self.verdict, other.verdict].into_iter()),
+            verdict: combine_verdicts([self.verdict, other.verdict].into_iter()),
             experiment: format!("{one} and {two}"),
             about: match self.about == other.about {
                 true => self.about.clone(),
@@ -56,7 +58,7 @@ impl Report {
         merged.settings.extend(other.settings);
         merged.commands.extend(other.commands);
         merged.left_out.extend(other.left_out);
-        merged.differences = super::differences::between(&merged.systems);
+        merged.differences = super::differences::find_differences(&merged.systems);
         merged.differences.extend(measures);
         merged
     }

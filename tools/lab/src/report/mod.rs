@@ -24,22 +24,24 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 
-use crate::run::{Folder, Plan, Results, read_experiment, read_json, write_json};
-use export::Part;
+use crate::run::{RunDirectory, RunPlan, RunResults, read_experiment, read_json, write_json};
+use export::ExportedExperiment;
 
 pub use self::application::ApplicationReport;
 pub use campaigns::{Campaign, campaigns_table};
-pub use data::{NotShown, Report, Run, SystemReport, median, together, worst};
-pub use differences::Difference;
-pub use suite::Suite;
-pub use sweep::{Point, SweepReport};
+pub use data::{
+    Caveat, RepeatSummary, Report, SystemReport, combine_verdicts, max_or_zero, median,
+};
+pub use differences::ConditionDifference;
+pub use suite::SuiteReport;
+pub use sweep::{SweepPoint, SweepReport};
 
 fn write_text(path: &Path, text: &str) -> Result<()> {
     fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
 }
 
 /// Writes `results.csv` and `junit.xml` to the directory of `page`.
-fn export(page: &Path, parts: &[Part<'_>]) -> Result<()> {
+fn export(page: &Path, parts: &[ExportedExperiment<'_>]) -> Result<()> {
     write_text(&page.with_file_name("results.csv"), &export::csv(parts))?;
     write_text(&page.with_file_name("junit.xml"), &export::junit(parts))
 }
@@ -49,44 +51,48 @@ fn export(page: &Path, parts: &[Part<'_>]) -> Result<()> {
 pub fn export_all<'a>(directory: &Path, reports: impl Iterator<Item = &'a Report>) -> Result<()> {
     let part = |report: &'a Report| {
         let name = report.report.parent().and_then(|it| it.file_name()?.to_str());
-        Part { name: name.unwrap_or(&report.experiment), point: None, report }
+        ExportedExperiment { name: name.unwrap_or(&report.experiment), point: None, report }
     };
     export(&directory.join("report.html"), &reports.map(part).collect::<Vec<_>>())
 }
 
 /// Writes the report of a run to its output directory.
-pub fn write(plan: &Plan, results: &Results) -> Result<Report> {
+pub fn write(plan: &RunPlan, results: &RunResults) -> Result<Report> {
     let report = Report::new(plan, results);
     write_json(&plan.folder.path().join("report.json"), &report)?;
-    let page = single::Single { report: &report, experiment: &plan.experiment }.page();
+    let page =
+        single::ExperimentPage { report: &report, experiment: &plan.experiment }.render_page();
     write_text(&report.report, &page)?;
-    export(&report.report, &[Part { name: &report.experiment, point: None, report: &report }])?;
+    export(
+        &report.report,
+        &[ExportedExperiment { name: &report.experiment, point: None, report: &report }],
+    )?;
     Ok(report)
 }
 
 /// Writes the report on an application to its output directory.
 pub fn write_application(report: &ApplicationReport) -> Result<()> {
     write_json(&report.report.with_extension("json"), report)?;
-    write_text(&report.report, &report.page())?;
-    write_text(&report.report.with_file_name("results.csv"), &report.csv())?;
-    write_text(&report.report.with_file_name("junit.xml"), &report.junit())
+    write_text(&report.report, &report.render_page())?;
+    write_text(&report.report.with_file_name("results.csv"), &report.to_csv())?;
+    write_text(&report.report.with_file_name("junit.xml"), &report.to_junit())
 }
 
 /// Writes the report of the standard suite to its output directory.
-pub fn write_suite(suite: &Suite) -> Result<()> {
+pub fn write_suite(suite: &SuiteReport) -> Result<()> {
     write_json(&suite.report.with_extension("json"), suite)?;
-    write_text(&suite.report, &suite.page())
+    write_text(&suite.report, &suite.render_page())
 }
 
 /// Writes a sweep's report and plots to its output directory.
 pub fn write_sweep(sweep: &SweepReport) -> Result<()> {
     write_json(&sweep.report.with_extension("json"), sweep)?;
-    write_text(&sweep.report, &sweep.page())?;
+    write_text(&sweep.report, &sweep.render_page())?;
     for plot in &sweep.plots {
         let path = sweep.report.with_file_name(format!("{}.svg", plot.metric.name()));
         write_text(&path, &sweep.svg(plot))?;
     }
-    let parts = sweep.points.iter().zip(&sweep.reports).map(|(point, report)| Part {
+    let parts = sweep.points.iter().zip(&sweep.reports).map(|(point, report)| ExportedExperiment {
         name: &sweep.experiment,
         point: Some((&sweep.setting, &point.value)),
         report,
@@ -99,11 +105,12 @@ fn read(folder: &Path) -> Result<Report> {
     let mut report: Report = read_json(&folder.join("report.json"))
         .context("specify the output directory of one experiment, or of one value of a sweep")?;
     // Fill in `unobserved`, the names of the metrics that were not fully measured, from the result
-    // files of the individual repetitions. A `report.json` from an earlier release lacks these
-    // names.
+    // files of the individual repeats. A `report.json` from an earlier release lacks these names.
     for system in &mut report.systems {
-        for run in report.runs.iter_mut().filter(|run| run.is_of(system)).collect::<Vec<_>>() {
-            if let Ok(Some(cycle)) = Folder::existing(folder).done(&system.id, run.repeat) {
+        for run in report.runs.iter_mut().filter(|run| run.ran_on(system)).collect::<Vec<_>>() {
+            if let Ok(Some(cycle)) =
+                RunDirectory::open_existing(folder).load_result(&system.id, run.repeat)
+            {
                 system.unobserved.0.extend(cycle.unobserved.0.iter().cloned());
                 run.unobserved = cycle.unobserved;
             }
@@ -116,14 +123,17 @@ fn read(folder: &Path) -> Result<Report> {
 pub fn compare(one: &Path, other: &Path, page: &Path) -> Result<Report> {
     let (first, second) = (read(one)?, read(other)?);
     let (experiment, with) = (read_experiment(one)?, read_experiment(other)?);
-    let mut report = first.beside(second, [one, other], page.to_owned());
-    report.not_shown.extend(experiment.differs_from(&with).map(|what| NotShown {
+    let mut report = first.merge_with(second, [one, other], page.to_owned());
+    report.not_shown.extend(experiment.describe_difference(&with).map(|what| Caveat {
         what: "Identical conditions".into(),
         why: format!(
             "The runs differ in {what}. The \"Setup\" section describes the workload of {}",
             one.display()
         ),
     }));
-    write_text(page, &single::Single { report: &report, experiment: &experiment }.page())?;
+    write_text(
+        page,
+        &single::ExperimentPage { report: &report, experiment: &experiment }.render_page(),
+    )?;
     Ok(report)
 }

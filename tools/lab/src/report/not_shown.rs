@@ -4,36 +4,36 @@ use std::collections::BTreeSet;
 
 use client::words::plural;
 
-use super::data::{NotShown, Report};
-use crate::experiment::{Act, Experiment, Profile};
-use crate::run::Results;
+use super::data::{Caveat, Report};
+use crate::experiment::{ClientProfile, Experiment, FaultKind};
+use crate::run::RunResults;
 
-impl NotShown {
-    /// The caveats of several reports, without duplicates.
-    pub(super) fn of_all<'a>(reports: impl IntoIterator<Item = &'a Report>) -> Vec<Self> {
+impl Caveat {
+    pub(super) fn unique_from_reports<'a>(
+        reports: impl IntoIterator<Item = &'a Report>,
+    ) -> Vec<Self> {
         let mut seen = BTreeSet::new();
         let all = reports.into_iter().flat_map(|report| &report.not_shown);
         all.filter(|it| seen.insert(&it.what)).cloned().collect()
     }
 }
 
-/// The caveats of one run.
-pub(super) fn not_shown(experiment: &Experiment, results: &Results) -> Vec<NotShown> {
+pub(super) fn caveats(experiment: &Experiment, results: &RunResults) -> Vec<Caveat> {
     let mut all = Vec::new();
-    let mut add = |what: &str, why: String| all.push(NotShown { what: what.into(), why });
+    let mut add = |what: &str, why: String| all.push(Caveat { what: what.into(), why });
     for (name, why) in &results.left_out {
         add(name, why.clone());
     }
     if results.interrupted {
         add("Remaining repeats", "The run was interrupted".into());
     }
-    if experiment.load.profile == Profile::Tuned {
+    if experiment.load.profile == ClientProfile::Tuned {
         let why = "The clients were tuned to notice a failure quickly. With librdkafka's defaults, \
                    they wait up to 60 s for a broker that hangs. Use --set load.profile=default";
         add("Clients with default settings", why.into());
     }
-    let acts: Vec<Act> = experiment.faults.iter().map(|fault| fault.act).collect();
-    if acts.contains(&Act::Kill) {
+    let acts: Vec<FaultKind> = experiment.faults.iter().map(|fault| fault.act).collect();
+    if acts.contains(&FaultKind::Kill) {
         let why = "A killed process is detected as soon as its connections close, but a failed \
                    host is only detected by a session timeout. Run leader-pause to test this";
         add("Host failure", why.into());
@@ -41,7 +41,7 @@ pub(super) fn not_shown(experiment: &Experiment, results: &Results) -> Vec<NotSh
             "Unflushed data in the page cache survives SIGKILL. Run power-loss to test losing it";
         add("Power loss", why.into());
     }
-    if acts.iter().any(|act| act.is_of_the_network()) {
+    if acts.iter().any(|act| act.is_network_fault()) {
         let why = "Faults only affected traffic between servers. Clients could reach every broker";
         add("Network partitions between clients and brokers", why.into());
     }

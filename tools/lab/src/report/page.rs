@@ -4,8 +4,8 @@
 
 use maud::{DOCTYPE, Markup, PreEscaped, Render, html};
 
-use super::data::NotShown;
-use history::Judgement;
+use super::data::Caveat;
+use history::VerdictKind;
 
 // The stylesheet and the icons are shared with the console.
 const STYLE: PreEscaped<&str> = PreEscaped(include_str!("../../../style/style.css"));
@@ -16,7 +16,7 @@ pub(super) const MARKS: PreEscaped<&str> = PreEscaped(include_str!("../../../sty
 pub(super) const PLOT_STYLE: PreEscaped<&str> = PreEscaped(include_str!("plot.css"));
 
 /// A system's CSS class, which is also the ID of its marker.
-pub(super) fn style_of(system: &str) -> &'static str {
+pub(super) fn system_css_class(system: &str) -> &'static str {
     match system {
         "raft" => "raft",
         "zookeeper" => "zk",
@@ -26,29 +26,34 @@ pub(super) fn style_of(system: &str) -> &'static str {
 }
 
 /// The icon of a verdict, so that colour is never the only indicator.
-pub(super) fn sign(verdict: Judgement) -> Markup {
+pub(super) fn verdict_icon(verdict: VerdictKind) -> Markup {
     let id = match verdict {
-        Judgement::Pass => "#yes",
-        Judgement::Fail => "#no",
-        Judgement::Unknown => "#open",
+        VerdictKind::Pass => "#yes",
+        VerdictKind::Fail => "#no",
+        VerdictKind::Unknown => "#open",
     };
     html! { svg viewBox="-12 -12 24 24" aria-hidden="true" { use href=(id) {} } }
 }
 
 /// Renders the report's header: the overall result with its `detail` text, the main `finding`, and
 /// the extra markup `more`.
-pub(super) fn hero(verdict: Judgement, detail: &str, finding: &str, more: Markup) -> Markup {
+pub(super) fn report_header(
+    verdict: VerdictKind,
+    detail: &str,
+    finding: &str,
+    more: Markup,
+) -> Markup {
     let (class, word) = match verdict {
-        Judgement::Pass => ("verdict pass", "Pass"),
-        Judgement::Fail => ("verdict fail", "Fail"),
-        Judgement::Unknown => ("verdict", "Unknown"),
+        VerdictKind::Pass => ("verdict pass", "Pass"),
+        VerdictKind::Fail => ("verdict fail", "Fail"),
+        VerdictKind::Unknown => ("verdict", "Unknown"),
     };
-    html! { div.hero { p class=(class) { (sign(verdict)) (word) (detail) } h1 { (finding) } (more) } }
+    html! { div.hero { p class=(class) { (verdict_icon(verdict)) (word) (detail) } h1 { (finding) } (more) } }
 }
 
 /// A legend entry: the system's plot marker and name.
-pub(super) fn who(id: &str, name: &str) -> Markup {
-    let style = style_of(id);
+pub(super) fn legend_entry(id: &str, name: &str) -> Markup {
+    let style = system_css_class(id);
     html! {
         span class={ "who " (style) } {
             svg viewBox="-6 -6 12 12" aria-hidden="true" { use href={ "#" (style) } fill="currentColor" {} }
@@ -68,7 +73,7 @@ pub(super) fn section(id: &str, title: &str, body: Markup) -> Markup {
 }
 
 /// The lead paragraph of a section, which states its main finding.
-pub(super) fn lead(text: impl Render) -> Markup {
+pub(super) fn lead_paragraph(text: impl Render) -> Markup {
     html! { p.lead { (text) } }
 }
 
@@ -80,7 +85,7 @@ pub(super) fn figure(title: impl Render, detail: &str, body: Markup) -> Markup {
     html! { figure { figcaption { b { (title) } " " span { (detail) } } (body) } }
 }
 
-pub(super) fn facts(rows: &[(&str, Markup)]) -> Markup {
+pub(super) fn definition_list(rows: &[(&str, Markup)]) -> Markup {
     html! { dl.facts { @for (term, words) in rows { dt { (term) } dd { (words) } } } }
 }
 
@@ -96,7 +101,7 @@ pub(super) fn command(line: &str) -> Markup {
 }
 
 /// Renders the "Not covered by this run" section.
-pub(super) fn not_covered(items: &[NotShown]) -> Markup {
+pub(super) fn caveats_section(items: &[Caveat]) -> Markup {
     let list =
         html! { ul.plain { @for it in items { li { b { (it.what) "." } " " (it.why) "." } } } };
     html! { @if !items.is_empty() { (section("limits", "Not covered by this run", list)) } }
@@ -146,7 +151,7 @@ pub(super) fn table(head: &[Cell], rows: &[Row], class: Option<&str>) -> Markup 
 }
 
 /// The HTML frame around a page's content.
-pub(super) struct Frame {
+pub(super) struct PageFrame {
     /// The window title.
     pub title: String,
     /// The page header: the experiment's name and the time of the run.
@@ -155,9 +160,9 @@ pub(super) struct Frame {
     pub data: Option<serde_json::Value>,
 }
 
-impl Frame {
+impl PageFrame {
     /// Wraps `main` in a complete HTML document.
-    pub(super) fn around(&self, main: Markup) -> String {
+    pub(super) fn wrap(&self, main: Markup) -> String {
         // Escape `<` in the JSON: a script element does not decode entities, and `</script>` ends
         // it even inside a string.
         let data = self.data.as_ref().map(|it| text::escape_json(&it.to_string()));
@@ -189,8 +194,7 @@ impl Frame {
     }
 }
 
-/// When a run began, and how long it took.
-pub(super) fn when(began: &str, seconds: u64) -> String {
+pub(super) fn format_start_and_duration(began: &str, seconds: u64) -> String {
     match seconds {
         ..120 => format!("{began}, {seconds} s"),
         _ => format!("{began}, {} min", (seconds + 30) / 60),
@@ -202,14 +206,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn control_characters_are_shown() {
-        let frame = Frame { title: "a\u{202e}b".into(), top: Default::default(), data: None };
-        let page = frame.around(html! { "c\u{1b}d" });
+    fn control_characters_are_escaped() {
+        let frame = PageFrame { title: "a\u{202e}b".into(), top: Default::default(), data: None };
+        let page = frame.wrap(html! { "c\u{1b}d" });
         assert!(!page.contains(['\u{202e}', '\u{1b}']), "{page}");
     }
 
     #[test]
-    fn a_flag_keeps_its_value() {
+    fn a_command_line_never_wraps_between_a_flag_and_its_value() {
         assert_eq!(
             command("janus lab run x --seed 7").into_string(),
             "<pre class=\"cmd\" data-copy>janus lab run x <span>--seed 7</span></pre>"

@@ -4,14 +4,14 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::experiment::{Experiment, Sweep};
-use crate::run::cycle::Cycle;
-use crate::run::{Conditions, Host, Invocation, RunOptions, Setup};
-use history::Judgement;
+use crate::run::cycle::RepeatResult;
+use crate::run::{ClusterSetup, HostInfo, Invocation, RunOptions, TestConditions};
+use history::VerdictKind;
 
 const MARKUP: &str = "=Kafka <img src=x onerror=alert(1)> </script><!-- \"&\u{1b}";
 const EXPERIMENT: &str = "about = '<img src=y>'\n[[fault]]\nat_s = 1\nkill = 'all'\nfor_s = 1";
 
-fn stored_cycle(verdict: &str, read_back: bool) -> Value {
+fn stored_result_json(verdict: &str, read_back: bool) -> Value {
     let checks =
         ["unknown", "lost", "duplicated", "reordered", "phantom", "inconsistent", "skipped"];
     let checks = checks.into_iter().chain(["committed_back", "two_leaders", "replicas_differ"]);
@@ -32,17 +32,17 @@ fn stored_cycle(verdict: &str, read_back: bool) -> Value {
     })
 }
 
-/// Saves one repetition's result, reloads it as `--resume` does, and writes the report.
-fn report_of(directory: &Path, stored: &Value, change: impl FnOnce(&mut Cycle)) -> Report {
+/// Saves one repeat's result, reloads it as `--resume` does, and writes the report.
+fn report_of(directory: &Path, stored: &Value, change: impl FnOnce(&mut RepeatResult)) -> Report {
     let experiment = Experiment::parse("mine", EXPERIMENT).unwrap();
     let options = json!({ "experiment": "mine", "seed": 7, "timeouts": "responsive" });
     let options: RunOptions = serde_json::from_value(options).unwrap();
-    let folder = Folder::open(directory, false, EXPERIMENT, &options).unwrap();
+    let folder = RunDirectory::open(directory, false, EXPERIMENT, &options).unwrap();
     write_json(&directory.join("cycles/staging-001.json"), stored).unwrap();
-    let mut cycle = folder.done("staging", 1).unwrap().unwrap();
+    let mut cycle = folder.load_result("staging", 1).unwrap().unwrap();
     change(&mut cycle);
     let invocation = Invocation { beside: vec![MARKUP.into()], ..Invocation::default() };
-    let plan = Plan {
+    let plan = RunPlan {
         experiment,
         systems: Vec::new(),
         repeats: vec![1],
@@ -51,11 +51,11 @@ fn report_of(directory: &Path, stored: &Value, change: impl FnOnce(&mut Cycle)) 
         runs_partially: true,
         invocation,
     };
-    let left_out = (cycle.verdict != Judgement::Pass).then(|| (MARKUP.into(), MARKUP.into()));
-    let results = Results {
+    let left_out = (cycle.verdict != VerdictKind::Pass).then(|| (MARKUP.into(), MARKUP.into()));
+    let results = RunResults {
         began: jiff::ZonedDateTime::now(),
         took: Default::default(),
-        host: Host::default(),
+        host: HostInfo::default(),
         cycles: vec![cycle],
         left_out: left_out.into_iter().collect(),
         interrupted: false,
@@ -63,62 +63,63 @@ fn report_of(directory: &Path, stored: &Value, change: impl FnOnce(&mut Cycle)) 
     write(&plan, &results).unwrap()
 }
 
-fn file(directory: &Path, name: &str) -> String {
+fn read_file(directory: &Path, name: &str) -> String {
     fs::read_to_string(directory.join(name)).unwrap()
 }
 
 #[test]
-fn names_stay_text_in_every_file() {
+fn names_are_escaped_in_every_report_file() {
     for verdict in ["pass", "fail"] {
         let directory = tempfile::tempdir().unwrap();
         let (run, all) = (directory.path().join("run"), directory.path());
-        let report = report_of(&run, &stored_cycle(verdict, true), |it| it.outage_ms = Some(40.0));
+        let report =
+            report_of(&run, &stored_result_json(verdict, true), |it| it.outage_ms = Some(40.0));
         let sweep = Sweep { setting: MARKUP.into(), values: vec![MARKUP.into()], plot: Vec::new() };
         let experiment = Experiment::parse("mine", EXPERIMENT).unwrap();
         let page = all.join("report.html");
         write_sweep(&SweepReport::new(&experiment, &sweep, vec![report], page, MARKUP.into()))
             .unwrap();
         for name in ["run/report.html", "run/junit.xml", "report.html", "junit.xml", "outage.svg"] {
-            let text = file(all, name);
+            let text = read_file(all, name);
             assert!(text.contains("&lt;img src=x"), "{name} does not show the name");
             assert!(!text.contains("<img") && !text.contains("<!--"), "markup in {name}");
             assert!(name.ends_with(".html") || !text.contains('\u{1b}'), "{name} is not XML");
         }
-        let csv = file(all, "results.csv");
+        let csv = read_file(all, "results.csv");
         assert!(csv.contains("'=Kafka") && !csv.contains(",=") && !csv.contains(",\"="), "{csv}");
     }
 }
 
 #[test]
-fn what_was_not_read_back_is_unknown_and_the_json_keeps_its_numbers() {
+fn without_a_final_read_counts_show_as_unknown_but_stay_numeric_in_json() {
     let directory = tempfile::tempdir().unwrap();
-    let report = report_of(directory.path(), &stored_cycle("unknown", false), |_| {});
+    let report = report_of(directory.path(), &stored_result_json("unknown", false), |_| {});
     let run = json!(report.runs[0]);
     assert!(run["lost"] == 0 && run["unobserved"].as_array().unwrap().contains(&json!("lost")));
-    let page = file(directory.path(), "report.html");
+    let page = read_file(directory.path(), "report.html");
     assert!(page.contains("missing at the end</small></th><td class=\"r\">unknown<"), "{page}");
     assert!(page.contains("topology and topic settings unknown"));
-    let csv = file(directory.path(), "results.csv");
+    let csv = read_file(directory.path(), "results.csv");
     assert!(csv.contains(",verdict,acknowledged,lost,") && csv.contains(",unknown,1,,"), "{csv}");
-    let junit = file(directory.path(), "junit.xml");
+    let junit = read_file(directory.path(), "junit.xml");
     assert!(junit.contains("tests=\"2\" failures=\"0\" errors=\"1\" skipped=\"1\""), "{junit}");
 }
 
 #[test]
 fn the_page_shows_what_the_cluster_reported() {
     let directory = tempfile::tempdir().unwrap();
-    report_of(directory.path(), &stored_cycle("pass", true), |cycle| {
+    report_of(directory.path(), &stored_result_json("pass", true), |cycle| {
         let topic_config = [("min.insync.replicas".to_owned(), "1".to_owned())].into();
         let one = Some(1);
-        cycle.setup = Setup {
+        cycle.setup = ClusterSetup {
             brokers: one,
             partitions: one,
             replication_factor: one,
             topic_config,
-            ..Setup::default()
+            ..ClusterSetup::default()
         };
     });
-    let page = file(directory.path(), "report.html");
+    let page = read_file(directory.path(), "report.html");
     for expected in [
         "1 broker, an unknown number of controllers",
         "1 partition, replication factor 1, <code>min.insync.replicas=1</code>",
@@ -130,10 +131,10 @@ fn the_page_shows_what_the_cluster_reported() {
 }
 
 #[test]
-fn a_report_without_the_later_fields_can_be_compared() {
+fn a_report_from_an_older_release_can_be_compared() {
     let directory = tempfile::tempdir().unwrap();
     let run = directory.path().join("run");
-    let mut stored = json!(report_of(&run, &stored_cycle("fail", false), |_| {}));
+    let mut stored = json!(report_of(&run, &stored_result_json("fail", false), |_| {}));
     let later =
         ["unobserved", "outage_ms", "setup", "session_ms", "commands", "command", "left_out"];
     for pointer in ["", "/runs/0", "/systems/0"] {
@@ -142,8 +143,8 @@ fn a_report_without_the_later_fields_can_be_compared() {
     }
     write_json(&run.join("report.json"), &stored).unwrap();
     let both = compare(&run, &run, &directory.path().join("both.html")).unwrap();
-    assert_eq!(both.verdict, Judgement::Fail);
-    assert!(both.systems.iter().all(|system| system.unobserved.known("lost", 0).is_none()));
+    assert_eq!(both.verdict, VerdictKind::Fail);
+    assert!(both.systems.iter().all(|system| system.unobserved.if_complete("lost", 0).is_none()));
 }
 
 #[test]
@@ -151,7 +152,7 @@ fn a_sweep_plots_no_inconclusive_repeat_and_does_not_pass_with_a_value_missing()
     let directory = tempfile::tempdir().unwrap();
     let experiment = Experiment::parse("mine", EXPERIMENT).unwrap();
     let reports = ["pass", "unknown"].map(|verdict| {
-        let stored = stored_cycle(verdict, true);
+        let stored = stored_result_json(verdict, true);
         report_of(&directory.path().join(verdict), &stored, |it| it.outage_ms = Some(40.0))
     });
     let of = |reports: &[Report]| {
@@ -159,7 +160,7 @@ fn a_sweep_plots_no_inconclusive_repeat_and_does_not_pass_with_a_value_missing()
         SweepReport::new(&experiment, &sweep, reports.to_vec(), "page".into(), String::new())
     };
     assert_eq!(of(&reports).plots[0].series[0].medians, [Some(40.0), None]);
-    assert_eq!(of(&reports[..1]).verdict, Judgement::Unknown);
+    assert_eq!(of(&reports[..1]).verdict, VerdictKind::Unknown);
 }
 
 #[test]
@@ -167,13 +168,13 @@ fn a_comparison_lists_the_conditions_that_differ() {
     let directory = tempfile::tempdir().unwrap();
     let [one, other] = ["killed", "paused"].map(|fault| {
         let run = directory.path().join(fault);
-        let conditions = Conditions { faults: vec![fault.into()], ..Conditions::default() };
-        report_of(&run, &stored_cycle("pass", true), |it| it.conditions = Some(conditions));
+        let conditions = TestConditions { faults: vec![fault.into()], ..TestConditions::default() };
+        report_of(&run, &stored_result_json("pass", true), |it| it.conditions = Some(conditions));
         run
     });
     let page = directory.path().join("both.html");
     assert_eq!(compare(&one, &one, &page).unwrap().differences, []);
     let expected = json!([{ "condition": "Faults", "values": ["killed", "paused"] }]);
     assert_eq!(json!(compare(&one, &other, &page).unwrap().differences), expected);
-    assert!(file(directory.path(), "both.html").contains("ran under different conditions"));
+    assert!(read_file(directory.path(), "both.html").contains("ran under different conditions"));
 }

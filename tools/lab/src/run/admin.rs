@@ -9,7 +9,7 @@ use locks::lock;
 use tokio::task::JoinSet;
 
 use crate::experiment::Topology;
-use crate::gap::{Gaps, Silence};
+use crate::gap::{Gap, GapTracker};
 use crate::publisher::RunClock;
 
 /// The shortest interval between requests, regardless of how many are in flight.
@@ -23,21 +23,21 @@ const FIRST_VALUE: u64 = 60_001;
 
 /// Sends periodic admin requests until it is dropped.
 #[derive(Debug)]
-pub(super) struct Requests {
+pub(super) struct AdminProbe {
     clock: RunClock,
     bootstrap: Bootstrap,
     topic: String,
-    gaps: Arc<Mutex<Gaps>>,
-    writes: Arc<Mutex<Vec<Write>>>,
-    asking: JoinSet<()>,
+    gaps: Arc<Mutex<GapTracker>>,
+    writes: Arc<Mutex<Vec<ConfigChange>>>,
+    tasks: JoinSet<()>,
 }
 
 /// The results of the periodic topic config changes: their longest stall, latencies and lost
 /// updates.
 #[derive(Debug)]
-pub(super) struct Answers {
-    /// The longest interval without a successful admin request since the last [`Requests::mark`].
-    pub silence: Option<Silence>,
+pub(super) struct AdminProbeResult {
+    /// The longest interval without a successful admin request since the last [`AdminProbe::mark`].
+    pub gap: Option<Gap>,
     /// The number of acknowledged topic config changes that the cluster lost. `None` if that could
     /// not be checked.
     pub changes_lost: Option<u64>,
@@ -50,7 +50,7 @@ pub(super) struct Answers {
 
 /// One request that alters the topic config `KEY`.
 #[derive(Debug, Clone, Copy)]
-struct Write {
+struct ConfigChange {
     value: u64,
     begin_us: u64,
     /// When the write was acknowledged. `None` if its outcome is unknown; it may still be applied.
@@ -61,18 +61,18 @@ struct Write {
 /// change is lost if it started after the change that set `now` had completed, because it should
 /// have replaced that value. Returns `None` if the cluster does not report the value, as with
 /// Redpanda.
-fn lost(writes: &[Write], now: Option<u64>) -> Option<u64> {
+fn count_lost_changes(writes: &[ConfigChange], now: Option<u64>) -> Option<u64> {
     let now = now?;
     let found = writes.iter().find(|write| write.value == now);
     // Find when the write that set the config's current value was acknowledged. Use time 0 for the
     // initial value, which no write set.
     let over_us = found.map_or(Some(0), |found| found.accepted_us);
     let Some(over_us) = over_us else { return Some(0) };
-    let later = |write: &&Write| write.accepted_us.is_some() && write.begin_us > over_us;
+    let later = |write: &&ConfigChange| write.accepted_us.is_some() && write.begin_us > over_us;
     Some(writes.iter().filter(later).count() as u64)
 }
 
-impl Requests {
+impl AdminProbe {
     /// Starts altering the topic's configuration.
     pub(super) fn begin(
         bootstrap: Bootstrap,
@@ -84,37 +84,41 @@ impl Requests {
         // controller one at a time, and each takes at least two round trips. At the normal rate,
         // the broker's queue would grow until the cluster appeared to have no controller.
         let interval_us = INTERVAL_US.max(8 * topology.latency_max().as_micros() as u64);
-        let gaps = Arc::new(Mutex::new(Gaps::new(1)));
-        let writes = Arc::<Mutex<Vec<Write>>>::default();
-        let mut asking = JoinSet::new();
+        let gaps = Arc::new(Mutex::new(GapTracker::new(1)));
+        let writes = Arc::<Mutex<Vec<ConfigChange>>>::default();
+        let mut tasks = JoinSet::new();
         let (to, of) = (bootstrap.clone(), topic.clone());
-        asking.spawn(ask_on_schedule(interval_us, to, of, clock, gaps.clone(), writes.clone()));
-        Self { clock, bootstrap, topic, gaps, writes, asking }
+        tasks.spawn(alter_config_periodically(
+            interval_us,
+            to,
+            of,
+            clock,
+            gaps.clone(),
+            writes.clone(),
+        ));
+        Self { clock, bootstrap, topic, gaps, writes, tasks }
     }
 
     /// Starts a new interval in which to measure the longest stall of admin requests.
-    pub(super) fn mark(&self) {
-        lock(&self.gaps).mark("fault", self.clock.now_us());
+    pub(super) fn start_fault_phase(&self) {
+        lock(&self.gaps).start_phase("fault", self.clock.now_us());
     }
 
-    /// The stall tracker of the admin requests.
-    pub(super) fn gaps(&self) -> Arc<Mutex<Gaps>> {
+    pub(super) fn gap_tracker(&self) -> Arc<Mutex<GapTracker>> {
         self.gaps.clone()
     }
 
-    /// Whether an admin request has succeeded since [`Self::mark`] began the current measurement
-    /// interval.
-    pub(super) fn answered(&self) -> bool {
-        lock(&self.gaps).all_answered()
+    pub(super) fn has_succeeded_in_phase(&self) -> bool {
+        lock(&self.gaps).all_partitions_acked()
     }
 
     /// Stops altering the topic config, and reads it back to check that no acknowledged change was
     /// lost.
-    pub(super) async fn end(mut self) -> Answers {
-        self.asking.shutdown().await;
-        let gaps = std::mem::replace(&mut *lock(&self.gaps), Gaps::new(1));
+    pub(super) async fn end(mut self) -> AdminProbeResult {
+        self.tasks.shutdown().await;
+        let gaps = std::mem::replace(&mut *lock(&self.gaps), GapTracker::new(1));
         let phases = gaps.finish(self.clock.now_us());
-        let silence = phases.last().and_then(|phase| phase.silences[0]);
+        let gap = phases.last().and_then(|phase| phase.silences[0]);
         // Clone the list, because a request that is being cancelled may still record its result in
         // it.
         let writes = lock(&self.writes).clone();
@@ -129,8 +133,8 @@ impl Requests {
         // request errors: an unhealthy cluster is reported separately.
         let found = async {
             loop {
-                if let Ok(now) = value(&self.bootstrap, &self.topic).await {
-                    changes_lost = lost(&writes, now);
+                if let Ok(now) = read_probe_config(&self.bootstrap, &self.topic).await {
+                    changes_lost = count_lost_changes(&writes, now);
                     found_value = now.unwrap_or(0);
                     if changes_lost.unwrap_or(0) == 0 {
                         return;
@@ -142,17 +146,17 @@ impl Requests {
         tokio::time::timeout(TIMEOUT, found).await.ok();
         let last = writes.iter().rfind(|it| it.accepted_us.is_some()).map_or(0, |it| it.value);
         let evidence = format!("{KEY} is {found_value} after {last} was acknowledged");
-        Answers { silence, changes_lost, evidence, spans_us }
+        AdminProbeResult { gap, changes_lost, evidence, spans_us }
     }
 }
 
-async fn ask_on_schedule(
+async fn alter_config_periodically(
     interval_us: u64,
     bootstrap: Bootstrap,
     topic: String,
     clock: RunClock,
-    gaps: Arc<Mutex<Gaps>>,
-    writes: Arc<Mutex<Vec<Write>>>,
+    gaps: Arc<Mutex<GapTracker>>,
+    writes: Arc<Mutex<Vec<ConfigChange>>>,
 ) {
     let mut asked = JoinSet::new();
     let first_us = clock.now_us();
@@ -160,37 +164,37 @@ async fn ask_on_schedule(
         let due_us = first_us + number * interval_us;
         clock.sleep_until(due_us).await;
         while asked.try_join_next().is_some() {}
-        lock(&gaps).sent(0, due_us);
+        lock(&gaps).record_send(0, due_us);
         let (bootstrap, topic) = (bootstrap.clone(), topic.clone());
         let (gaps, writes) = (gaps.clone(), writes.clone());
         let value = FIRST_VALUE + number;
-        lock(&writes).push(Write { value, begin_us: clock.now_us(), accepted_us: None });
+        lock(&writes).push(ConfigChange { value, begin_us: clock.now_us(), accepted_us: None });
         // Send each request without waiting for earlier ones. At most 100 are in flight, which is
         // `TIMEOUT` divided by the send interval.
         asked.spawn(async move {
-            let changed = tokio::time::timeout(TIMEOUT, change(&bootstrap, &topic, value)).await;
+            let changed =
+                tokio::time::timeout(TIMEOUT, set_probe_config(&bootstrap, &topic, value)).await;
             let mut gaps = lock(&gaps);
             match changed {
                 Ok(Ok(())) => {
                     let now_us = clock.now_us();
-                    gaps.acknowledged(0, due_us, now_us);
+                    gaps.record_ack(0, due_us, now_us);
                     lock(&writes)[number as usize].accepted_us = Some(now_us);
                 }
-                Ok(Err(_)) | Err(_) => gaps.gave_up(0, due_us),
+                Ok(Err(_)) | Err(_) => gaps.record_failure(0, due_us),
             }
         });
     }
 }
 
 /// Sets the topic config `KEY` through the first broker that responds.
-async fn change(bootstrap: &Bootstrap, topic: &str, value: u64) -> anyhow::Result<()> {
+async fn set_probe_config(bootstrap: &Bootstrap, topic: &str, value: u64) -> anyhow::Result<()> {
     let change = Change::Set(KEY.into(), value.to_string());
     let mut client = Client::connect(bootstrap).await?;
     client.alter_configs(&Resource::topic(topic), &[change]).await
 }
 
-/// Reads the current value of the topic config `KEY`.
-async fn value(bootstrap: &Bootstrap, topic: &str) -> anyhow::Result<Option<u64>> {
+async fn read_probe_config(bootstrap: &Bootstrap, topic: &str) -> anyhow::Result<Option<u64>> {
     let mut client = Client::connect(bootstrap).await?;
     let configs = client.describe_configs(&Resource::topic(topic)).await?;
     let found = configs.iter().find(|config| config.name == KEY);
@@ -202,8 +206,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_that_was_accepted_stays_until_a_later_one() {
-        let write = |value, begin_us, accepted_us| Write { value, begin_us, accepted_us };
+    fn an_acknowledged_change_is_lost_if_an_earlier_value_remains() {
+        let write = |value, begin_us, accepted_us| ConfigChange { value, begin_us, accepted_us };
         // The second and third writes were concurrent. The outcome of the fourth is unknown.
         let writes = [
             write(1, 10, Some(20)),
@@ -211,7 +215,7 @@ mod tests {
             write(3, 40, Some(60)),
             write(4, 70, None),
         ];
-        let lost = |now| lost(&writes, now);
+        let lost = |now| count_lost_changes(&writes, now);
         assert_eq!([2, 3, 4].map(|now| lost(Some(now))), [Some(0); 3]);
         assert_eq!((lost(Some(1)), lost(Some(60_000)), lost(None)), (Some(2), Some(3), None));
     }

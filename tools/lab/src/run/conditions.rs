@@ -4,25 +4,25 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::describe::define;
-use crate::client::non_default;
-use crate::experiment::{Experiment, Profile};
+use super::describe::describe_planned_fault;
+use crate::client::non_default_settings;
+use crate::experiment::{ClientProfile, Experiment};
 use crate::load::{LoadOptions, settings};
-use crate::system::{System, Timeout};
+use crate::system::{DetectionTimeout, System};
 
 /// The faults, timeouts, workload and settings with which one system was tested.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Conditions {
+pub struct TestConditions {
     /// The faults of the experiment, with their times.
     pub faults: Vec<String>,
     /// The failure detection timeouts.
-    pub timeouts: Vec<Timeout>,
+    pub timeouts: Vec<DetectionTimeout>,
     /// The server settings that the lab or the experiment changed.
     pub servers: BTreeMap<String, String>,
     /// The workload's parameters by name, such as `rate` and `readers`.
     pub workload: BTreeMap<String, u32>,
     /// The preset of client timeouts and backoffs that the workload's clients used.
-    pub profile: Profile,
+    pub profile: ClientProfile,
     /// The producer properties that differ from librdkafka's defaults.
     pub producer: BTreeMap<String, String>,
     /// The consumer properties that differ from librdkafka's defaults.
@@ -35,10 +35,13 @@ pub struct Conditions {
     pub regions: Vec<String>,
 }
 
-impl Conditions {
+impl TestConditions {
     pub(super) fn of(system: &dyn System, experiment: &Experiment, options: &LoadOptions) -> Self {
-        let mut faults: Vec<String> =
-            experiment.faults.iter().map(|it| define(it, system.session_ms())).collect();
+        let mut faults: Vec<String> = experiment
+            .faults
+            .iter()
+            .map(|it| describe_planned_fault(it, system.session_ms()))
+            .collect();
         faults.extend(experiment.draw.map(|count| format!("each repeat draws {count} of these")));
         faults.extend(experiment.turns.then(|| "the faults at switch steps take turns".into()));
         let load = &experiment.load;
@@ -51,7 +54,7 @@ impl Conditions {
             ("idle_partitions", experiment.cluster.idle_partitions),
         ];
         let servers = system.settings().into_iter().map(|(key, value)| {
-            let value = shown_value(&key, &value).to_owned();
+            let value = redact_secret(&key, &value).to_owned();
             (key, value)
         });
         Self {
@@ -60,16 +63,15 @@ impl Conditions {
             servers: servers.collect(),
             workload: workload.map(|(key, value)| (key.to_owned(), value)).into(),
             profile: load.profile,
-            producer: non_default(&settings::of_producers(options)),
-            consumer: non_default(&settings::of_consumers(options)),
+            producer: non_default_settings(&settings::producer_settings(options)),
+            consumer: non_default_settings(&settings::consumer_settings(options)),
             regions: experiment.topology.describe(&system.server_ids()),
             secure: experiment.cluster.security.is_some(),
         }
     }
 }
 
-/// The value of a property, or a placeholder if it is a credential.
-pub(crate) fn shown_value<'a>(key: &str, value: &'a str) -> &'a str {
+pub(crate) fn redact_secret<'a>(key: &str, value: &'a str) -> &'a str {
     let secrets = ["password", "secret", "passphrase", ".pem", "jaas"];
     if secrets.iter().any(|word| key.contains(word)) { "(hidden)" } else { value }
 }

@@ -38,8 +38,8 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// When to stop probing a fault's target: once it stops responding, or when the fault ends.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Until {
-    Silent,
+enum ProbeUntil {
+    Unresponsive,
     FaultEnds,
 }
 
@@ -60,8 +60,9 @@ impl Endpoints {
         let servers = system.servers()?.into_iter().map(|(id, _)| id);
         let bootstrap = system.bootstrap()?;
         if system.description().is_none() {
-            let addresses =
-                servers.filter_map(|id| Some((id, bootstrap.at(system.endpoint(id)?)))).collect();
+            let addresses = servers
+                .filter_map(|id| Some((id, bootstrap.with_servers(system.endpoint(id)?))))
+                .collect();
             return Ok(Self { addresses, own_processes: true });
         }
         let metadata = Client::connect(&bootstrap).await?.metadata(Some(&[])).await?;
@@ -69,7 +70,7 @@ impl Endpoints {
         for id in servers {
             let broker = metadata.brokers.iter().find(|it| it.node_id == id.id);
             let broker = broker.with_context(|| format!("the cluster does not list {id}"))?;
-            let address = bootstrap.at(format!("{}:{}", broker.host, broker.port));
+            let address = bootstrap.with_servers(format!("{}:{}", broker.host, broker.port));
             ensure!(responds_in_time(id, &address).await, "{id} does not respond at {address}");
             addresses.insert(id, address);
         }
@@ -79,13 +80,13 @@ impl Endpoints {
     /// Adds servers that joined after `find`, such as a replacement broker.
     pub(super) fn add(&mut self, system: &dyn System, servers: &[ServerId]) {
         let Ok(bootstrap) = system.bootstrap() else { return };
-        let address = |id: &ServerId| Some((*id, bootstrap.at(system.endpoint(*id)?)));
+        let address = |id: &ServerId| Some((*id, bootstrap.with_servers(system.endpoint(*id)?)));
         self.addresses.extend(servers.iter().filter_map(address));
     }
 
     /// Connects to the brokers of an external cluster that are about to be killed, stopped or
     /// paused.
-    pub(super) async fn connect(&self, servers: &[ServerId]) -> Connections {
+    pub(super) async fn connect(&self, servers: &[ServerId]) -> PreFaultConnections {
         let targets = self.addresses.iter();
         let targets = targets.filter(|(id, _)| !self.own_processes && servers.contains(id));
         let opened = targets.map(|(id, address)| async move {
@@ -94,15 +95,15 @@ impl Endpoints {
                 Connection::open(address, &address.credentials, RESPONSE_TIMEOUT).await.ok()?,
             ))
         });
-        Connections(join_all(opened).await.into_iter().flatten().collect())
+        PreFaultConnections(join_all(opened).await.into_iter().flatten().collect())
     }
 
     /// Starts to probe servers that were just signalled.
-    pub(super) fn watch(&self, servers: &[ServerId]) -> Watch {
-        self.probe(servers, Until::FaultEnds)
+    pub(super) fn start_probing(&self, servers: &[ServerId]) -> LivenessProbe {
+        self.probe(servers, ProbeUntil::FaultEnds)
     }
 
-    fn probe(&self, servers: &[ServerId], until: Until) -> Watch {
+    fn probe(&self, servers: &[ServerId], until: ProbeUntil) -> LivenessProbe {
         let (over, _) = watch::channel(false);
         let mut probes = JoinSet::new();
         for &server in servers {
@@ -116,17 +117,17 @@ impl Endpoints {
                     return Some(format!("{server} still responded at {address}"));
                 }
                 let is_back =
-                    until == Until::FaultEnds && responds_again(server, &address, over).await;
+                    until == ProbeUntil::FaultEnds && responds_again(server, &address, over).await;
                 is_back.then(|| format!("{server} responded again before the end of the fault"))
             });
         }
-        Watch { over, probes }
+        LivenessProbe { over, probes }
     }
 
     /// Waits for a server to exit. Returns a reason if the exit could not be confirmed.
-    pub(super) async fn exit_of(&self, server: ServerId) -> Option<String> {
-        let mut watch = self.probe(&[server], Until::Silent);
-        match timeout(EXIT_TIMEOUT, watch.result()).await {
+    pub(super) async fn confirm_exit(&self, server: ServerId) -> Option<String> {
+        let mut watch = self.probe(&[server], ProbeUntil::Unresponsive);
+        match timeout(EXIT_TIMEOUT, watch.first_unconfirmed_reason()).await {
             Ok(result) => result,
             Err(_) => watch.end().await,
         }
@@ -134,7 +135,10 @@ impl Endpoints {
 
     /// Finds a broker of an external cluster that does not respond although no fault has targeted
     /// it.
-    pub(super) async fn unresponsive_except(&self, targeted: &[ServerId]) -> Option<ServerId> {
+    pub(super) async fn find_unresponsive_bystander(
+        &self,
+        targeted: &[ServerId],
+    ) -> Option<ServerId> {
         let others = self.addresses.iter();
         let others = others.filter(|(id, _)| !self.own_processes && !targeted.contains(id));
         let probes = others.map(|(id, address)| async move {
@@ -144,11 +148,11 @@ impl Endpoints {
     }
 }
 
-/// Connections opened before a fault. They survive a pause, but not a kill or a shutdown.
+/// These survive a pause, but not a kill or a shutdown.
 #[derive(Default)]
-pub(super) struct Connections(Vec<(ServerId, Connection)>);
+pub(super) struct PreFaultConnections(Vec<(ServerId, Connection)>);
 
-impl Connections {
+impl PreFaultConnections {
     /// Checks that the connections opened before the fault survived a pause, or were closed by a
     /// kill or shutdown. Returns a message otherwise. Call it after the brokers are back.
     pub(super) async fn check(self, is_pause: bool) -> Option<String> {
@@ -170,20 +174,20 @@ impl Connections {
 
 /// Probes the targets of one fault until it is dropped.
 #[derive(Debug)]
-pub(super) struct Watch {
+pub(super) struct LivenessProbe {
     over: watch::Sender<bool>,
     probes: JoinSet<Option<String>>,
 }
 
-impl Watch {
+impl LivenessProbe {
     /// Stops probing. Returns a reason if the fault's effect could not be confirmed. Call it before
     /// the servers are restored.
     pub(super) async fn end(mut self) -> Option<String> {
         self.over.send_replace(true);
-        self.result().await
+        self.first_unconfirmed_reason().await
     }
 
-    async fn result(&mut self) -> Option<String> {
+    async fn first_unconfirmed_reason(&mut self) -> Option<String> {
         while let Some(probe) = self.probes.join_next().await {
             if let Some(why) = probe.unwrap_or_else(|error| Some(error.to_string())) {
                 return Some(why);
@@ -280,22 +284,22 @@ mod tests {
         let endpoints = Endpoints { addresses, own_processes: false };
         drop(killed);
         tokio::spawn(async move { while running.accept().await.is_ok() {} });
-        let why = endpoints.watch(&servers).end().await.unwrap();
+        let why = endpoints.start_probing(&servers).end().await.unwrap();
         assert!(why.starts_with("controller 1 still responded"), "{why}");
-        assert_eq!(endpoints.watch(&servers[1..]).end().await, None);
-        assert_eq!(endpoints.unresponsive_except(&servers[1..]).await, None);
-        assert_eq!(endpoints.unresponsive_except(&servers[..2]).await, Some(servers[2]));
+        assert_eq!(endpoints.start_probing(&servers[1..]).end().await, None);
+        assert_eq!(endpoints.find_unresponsive_bystander(&servers[1..]).await, None);
+        assert_eq!(endpoints.find_unresponsive_bystander(&servers[..2]).await, Some(servers[2]));
     }
 
     #[tokio::test]
-    async fn a_server_that_returns_early_does_not_confirm_a_fault() {
+    async fn a_fault_is_unconfirmed_if_its_target_responds_again_before_it_ends() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let server = ServerId::controller(1);
         let addresses =
             [(server, Bootstrap::plaintext(listener.local_addr().unwrap().to_string()))].into();
-        let mut watch = Endpoints { addresses, own_processes: true }.watch(&[server]);
+        let mut watch = Endpoints { addresses, own_processes: true }.start_probing(&[server]);
         let _ignored = listener.accept().await.unwrap();
         drop(listener.accept().await.unwrap());
-        assert!(watch.result().await.unwrap().contains("responded again"));
+        assert!(watch.first_unconfirmed_reason().await.unwrap().contains("responded again"));
     }
 }

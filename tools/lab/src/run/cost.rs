@@ -8,14 +8,14 @@ use cluster::Role;
 use locks::lock;
 use tokio::task::JoinSet;
 
-use super::cycle::{Cost, Share, Unobserved};
+use super::cycle::{ClusterResourceUsage, IncompleteMetrics, ResourceUsage};
 use crate::system::System;
 
 /// The sampling interval. It bounds the usage that is missed when a process exits between samples.
 const INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Clone, Copy, Default)]
-struct Usage {
+struct ProcessUsage {
     cpu_ticks: u64,
     resident_bytes: u64,
     /// The bytes written to disk. `None` for another user's process, whose counter is unreadable.
@@ -23,9 +23,9 @@ struct Usage {
 }
 
 #[derive(Debug, Default)]
-struct Seen {
+struct UsageSamples {
     /// The first and the last sample of every process, by its pid.
-    processes: BTreeMap<i32, (Role, Usage, Usage)>,
+    processes: BTreeMap<i32, (Role, ProcessUsage, ProcessUsage)>,
     /// The peak total resident memory of all servers, and how much of it the ZooKeeper servers
     /// used.
     peak_bytes: (u64, u64),
@@ -34,57 +34,61 @@ struct Seen {
 }
 
 /// Samples the server processes until it is dropped.
-pub(super) struct Meter {
+pub(super) struct ResourceMeter {
     system: Arc<dyn System>,
     begin: Instant,
-    seen: Arc<Mutex<Seen>>,
+    seen: Arc<Mutex<UsageSamples>>,
     _looking: JoinSet<()>,
 }
 
-impl Meter {
+impl ResourceMeter {
     pub(super) fn begin(system: &Arc<dyn System>) -> Self {
-        let seen = Arc::<Mutex<Seen>>::default();
-        look(system.as_ref(), &seen, true);
+        let seen = Arc::<Mutex<UsageSamples>>::default();
+        sample_servers(system.as_ref(), &seen, true);
         let mut looking = JoinSet::new();
         let (looked_at, noted) = (system.clone(), seen.clone());
         looking.spawn(async move {
             loop {
                 tokio::time::sleep(INTERVAL).await;
-                look(looked_at.as_ref(), &noted, false);
+                sample_servers(looked_at.as_ref(), &noted, false);
             }
         });
         Self { system: system.clone(), begin: Instant::now(), seen, _looking: looking }
     }
 
     /// Returns the totals, and adds the fields that could not be measured to `unobserved`.
-    pub(super) fn end(self, unobserved: &mut Unobserved) -> Cost {
-        look(self.system.as_ref(), &self.seen, false);
-        lock(&self.seen).cost(self.begin.elapsed(), unobserved)
+    pub(super) fn end(self, unobserved: &mut IncompleteMetrics) -> ClusterResourceUsage {
+        sample_servers(self.system.as_ref(), &self.seen, false);
+        lock(&self.seen).total_usage(self.begin.elapsed(), unobserved)
     }
 }
 
-impl Seen {
-    fn add(&mut self, samples: &[(Role, i32, Usage)], first: bool) {
+impl UsageSamples {
+    fn add(&mut self, samples: &[(Role, i32, ProcessUsage)], first: bool) {
         let mut resident_bytes = (0, 0);
         for &(role, pid, usage) in samples {
             resident_bytes.0 += usage.resident_bytes;
             resident_bytes.1 += if role == Role::ZooKeeper { usage.resident_bytes } else { 0 };
             // Choose the baseline for this process's usage: its first sample if it was already
             // running when the measurement began, or zero if it started later.
-            let begin = if first { usage } else { Usage::default() };
+            let begin = if first { usage } else { ProcessUsage::default() };
             self.processes.entry(pid).or_insert((role, begin, usage)).2 = usage;
         }
         self.peak_bytes = self.peak_bytes.max(resident_bytes);
     }
 
-    fn cost(&self, elapsed: Duration, unobserved: &mut Unobserved) -> Cost {
+    fn total_usage(
+        &self,
+        elapsed: Duration,
+        unobserved: &mut IncompleteMetrics,
+    ) -> ClusterResourceUsage {
         let share = |only: Option<Role>, peak_bytes: u64| {
-            let sum = |of: fn(&Usage) -> u64| {
+            let sum = |of: fn(&ProcessUsage) -> u64| {
                 let those =
                     self.processes.values().filter(|it| only.is_none_or(|role| role == it.0));
                 those.map(|(_, first, last)| of(last).saturating_sub(of(first))).sum::<u64>() as f64
             };
-            Share {
+            ResourceUsage {
                 cpu_s: round(sum(|it| it.cpu_ticks) / procinfo::ticks_per_second() as f64),
                 memory_mb: round(peak_bytes as f64 / 1e6),
                 written_mb: round(sum(|it| it.written_bytes.unwrap_or(0)) / 1e6),
@@ -98,9 +102,15 @@ impl Seen {
         unobserved.add_if(self.incomplete, "memory_mb");
         unobserved.add_if(self.incomplete || hides_writes, "written_mb");
         let (all_bytes, ensemble_bytes) = self.peak_bytes;
-        let Share { cpu_s, memory_mb, written_mb } = share(None, all_bytes);
+        let ResourceUsage { cpu_s, memory_mb, written_mb } = share(None, all_bytes);
         let zookeeper = (ensemble_bytes > 0).then(|| share(Some(Role::ZooKeeper), ensemble_bytes));
-        Cost { cpu_s, memory_mb, written_mb, seconds: round(elapsed.as_secs_f64()), zookeeper }
+        ClusterResourceUsage {
+            cpu_s,
+            memory_mb,
+            written_mb,
+            seconds: round(elapsed.as_secs_f64()),
+            zookeeper,
+        }
     }
 }
 
@@ -109,11 +119,11 @@ fn round(value: f64) -> f64 {
     (value * 1000.0).round() / 1000.0
 }
 
-fn look(system: &dyn System, seen: &Mutex<Seen>, first: bool) {
+fn sample_servers(system: &dyn System, seen: &Mutex<UsageSamples>, first: bool) {
     let Ok(servers) = system.servers() else { return };
     let running: Vec<(Role, i32)> =
         servers.into_iter().filter_map(|(id, pid)| Some((id.role, pid?))).collect();
-    let samples = running.iter().filter_map(|&(role, pid)| Some((role, pid, usage(pid)?)));
+    let samples = running.iter().filter_map(|&(role, pid)| Some((role, pid, sample_process(pid)?)));
     let samples: Vec<_> = samples.collect();
     let mut seen = lock(seen);
     // Mark the resource usage totals as incomplete if a pid is unknown (0), or if a process could
@@ -124,9 +134,9 @@ fn look(system: &dyn System, seen: &Mutex<Seen>, first: bool) {
     seen.add(&samples, first);
 }
 
-/// Samples a process's resource usage. Returns `None` if the process has exited.
-fn usage(pid: i32) -> Option<Usage> {
-    Some(Usage {
+/// Returns `None` if the process has exited.
+fn sample_process(pid: i32) -> Option<ProcessUsage> {
+    Some(ProcessUsage {
         cpu_ticks: cluster::cpu_ticks(pid)?,
         resident_bytes: procinfo::resident_bytes(pid)?,
         written_bytes: procinfo::written_bytes(pid),
@@ -138,22 +148,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_is_seen_to_use_something() {
-        let usage = usage(std::process::id() as i32).unwrap();
+    fn sampling_a_process_reports_its_resident_memory() {
+        let usage = sample_process(std::process::id() as i32).unwrap();
         assert!(usage.resident_bytes > 100_000);
     }
 
     #[test]
-    fn the_total_includes_the_ensemble() {
-        let usage = |seconds: u64, megabytes: u64| Usage {
+    fn total_usage_includes_the_zookeeper_servers() {
+        let usage = |seconds: u64, megabytes: u64| ProcessUsage {
             cpu_ticks: seconds * procinfo::ticks_per_second(),
             resident_bytes: megabytes * 1_000_000,
             written_bytes: None,
         };
-        let (mut seen, mut unobserved) = (Seen::default(), Unobserved::default());
+        let (mut seen, mut unobserved) = (UsageSamples::default(), IncompleteMetrics::default());
         seen.add(&[(Role::Broker, 1, usage(1, 10)), (Role::ZooKeeper, 2, usage(5, 90))], true);
         seen.add(&[(Role::Broker, 1, usage(2, 20)), (Role::ZooKeeper, 2, usage(8, 100))], false);
-        let cost = seen.cost(Duration::ZERO, &mut unobserved);
+        let cost = seen.total_usage(Duration::ZERO, &mut unobserved);
         let ensemble = cost.zookeeper.unwrap();
         assert_eq!([cost.cpu_s, cost.memory_mb], [4.0, 120.0]);
         assert_eq!([ensemble.cpu_s, ensemble.memory_mb], [3.0, 100.0]);

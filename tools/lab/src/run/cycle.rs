@@ -1,30 +1,29 @@
-//! The result of one repetition of an experiment. It is stored as JSON, and reports are generated
-//! from it.
+//! The result of one repeat. It is stored as JSON, and reports are generated from it.
 
 use std::collections::BTreeSet;
 
 use cluster::ServerId;
 use serde::{Deserialize, Serialize};
 
-use super::conditions::Conditions;
+use super::conditions::TestConditions;
 use super::elections::Elections;
 use super::explanation::CriticalPath;
 use super::latency::Latencies;
 use super::replay::Replay;
-use super::setup::Setup;
-use history::Judgement;
+use super::setup::ClusterSetup;
+use history::VerdictKind;
 
-/// The result of one repetition of an experiment on one system under test. Points in time, in
-/// fields that end in `_us` or `_s`, are relative to the first fault.
+/// The result of one repeat on one system under test. Points in time, in fields that end in `_us`
+/// or `_s`, are relative to the first fault.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Cycle {
+pub struct RepeatResult {
     /// The system's id, such as `raft`, `zookeeper` or `kafka-4.3`.
     pub system: String,
     /// The system's display name.
     pub name: String,
     /// Janus's metadata mode, `raft` or `zookeeper`. `null` for other systems.
     pub mode: Option<String>,
-    /// Which repetition of the experiment this is, starting at 1.
+    /// Starts at 1.
     pub repeat: u32,
     /// The random seed of this repeat.
     pub seed: u64,
@@ -34,44 +33,44 @@ pub struct Cycle {
     /// A digest of the Janus server binaries that were tested. Empty for other systems.
     #[serde(default)]
     pub build: String,
-    /// Whether this repetition of the experiment passed, failed or was inconclusive.
-    pub verdict: Judgement,
-    /// The reasons why this repetition of the experiment did not pass.
+    /// Whether this repeat passed, failed or was inconclusive.
+    pub verdict: VerdictKind,
+    /// The reasons why this repeat did not pass.
     pub reasons: Vec<String>,
     /// The number of acknowledged records.
     pub acknowledged: u64,
     /// Whether every partition was read back to its end after the workload stopped.
     pub read_back: bool,
     /// The violations that the checkers found.
-    pub checks: Checks,
+    pub checks: ViolationCounts,
     /// The stalls that clients observed.
-    pub gaps: Gaps,
+    pub gaps: LongestGaps,
     /// How long the client had already been stalled when the fault was injected.
     pub before_ms: f64,
     /// The duration of the outage after the fault, by failover phase.
-    pub phases_ms: Phases,
+    pub phases_ms: FailoverPhases,
     /// The injected faults.
-    pub faults: Vec<Broken>,
+    pub faults: Vec<FaultSummary>,
     /// Each partition's longest write stall.
-    pub partitions: Vec<Partition>,
+    pub partitions: Vec<PartitionGap>,
     /// Throughput and latency over time.
     pub timeline: Timeline,
     /// Individual acknowledgements around the first fault.
-    pub close_up: CloseUp,
+    pub close_up: AcksAroundFault,
     /// The checker's self-test: whether it detected a deliberately removed record.
-    pub judge: Judge,
+    pub judge: CheckerSelfTest,
     /// The resource usage of the servers.
-    pub cost: Cost,
+    pub cost: ClusterResourceUsage,
     /// The acknowledged records that were lost.
-    pub offending: Vec<Offending>,
+    pub offending: Vec<LostRecord>,
     /// The cluster events, such as faults and leader changes, in chronological order.
-    pub events: Vec<Event>,
+    pub events: Vec<ClusterEvent>,
     /// The names of the metrics that were not fully measured, and so are only lower bounds.
     #[serde(default)]
-    pub unobserved: Unobserved,
+    pub unobserved: IncompleteMetrics,
     /// The server counts and topic configuration that the cluster reported.
     #[serde(default)]
-    pub setup: Setup,
+    pub setup: ClusterSetup,
     /// How long the fault stalled the operations that the experiment measures: writes, reads or
     /// admin requests.
     #[serde(default)]
@@ -82,14 +81,14 @@ pub struct Cycle {
     /// The consumer group's stall, rebalances and redeliveries. `null` if the workload has no
     /// group.
     #[serde(default)]
-    pub group: Option<Group>,
+    pub group: Option<ConsumerGroupStats>,
     /// Each kind of anomaly that was found, with its evidence.
     #[serde(default)]
     pub anomalies: Vec<Anomaly>,
     /// The faults, timeouts and settings with which the system was tested. `None` in result files
     /// from releases that did not record them.
     #[serde(default)]
-    pub conditions: Option<Conditions>,
+    pub conditions: Option<TestConditions>,
     /// The chain of server events that determined the outage's duration. `null` if the system's
     /// servers do not record such events.
     #[serde(default)]
@@ -105,9 +104,8 @@ pub struct Cycle {
     pub elections: Elections,
 }
 
-/// The consumer group's stall, rebalances and redeliveries in one repeat.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-pub struct Group {
+pub struct ConsumerGroupStats {
     /// The longest time in which the consumer group received no new record from a partition.
     pub gap_ms: f64,
     /// Rebalances after the warm-up.
@@ -116,7 +114,7 @@ pub struct Group {
     pub redelivered: u64,
 }
 
-/// One kind of anomaly, such as duplicates, that was found in a repetition of the experiment.
+/// One kind of anomaly, such as duplicates, that was found in a repeat.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Anomaly {
     /// The name of the check, such as `duplicated`.
@@ -127,10 +125,10 @@ pub struct Anomaly {
     pub examples: Vec<String>,
 }
 
-impl Cycle {
+impl RepeatResult {
     /// Infers which metrics were not fully measured, and adds their names to `unobserved`. Needed
     /// for result files from older releases, which do not list them.
-    pub(super) fn infer_unobserved(&mut self) {
+    pub(super) fn infer_incomplete_metrics(&mut self) {
         let has_no_result = self.faults.is_empty();
         let mut add = |missing: bool, names: &[&str]| {
             names.iter().for_each(|name| self.unobserved.add_if(missing, name));
@@ -153,26 +151,24 @@ impl Cycle {
 /// bound, even if it is 0.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Unobserved(pub BTreeSet<String>);
+pub struct IncompleteMetrics(pub BTreeSet<String>);
 
-impl Unobserved {
+impl IncompleteMetrics {
     pub(super) fn add_if(&mut self, missing: bool, name: &str) {
         self.0.extend(missing.then(|| name.to_owned()));
     }
 
-    /// Returns the union of the sets in `all`: the metrics that were not fully measured in at least
-    /// one repetition.
-    pub fn of_any<'a>(all: impl Iterator<Item = &'a Self>) -> Self {
+    pub fn union<'a>(all: impl Iterator<Item = &'a Self>) -> Self {
         Self(all.flat_map(|it| it.0.iter().cloned()).collect())
     }
 
     /// Returns `value` if the result field `name` was fully measured, and `None` otherwise.
-    pub fn known<T>(&self, name: &str, value: T) -> Option<T> {
+    pub fn if_complete<T>(&self, name: &str, value: T) -> Option<T> {
         (!self.0.contains(name)).then_some(value)
     }
 
     /// Formats a count for display: `12`, `at least 12` or `unknown`. `format` formats the number.
-    pub fn show(&self, name: &str, count: u64, format: fn(u64) -> String) -> String {
+    pub fn format_count(&self, name: &str, count: u64, format: fn(u64) -> String) -> String {
         match (self.0.contains(name), count) {
             (false, _) => format(count),
             (true, 0) => "unknown".into(),
@@ -181,9 +177,8 @@ impl Unobserved {
     }
 }
 
-/// The number of violations of each guarantee.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Checks {
+pub struct ViolationCounts {
     /// The number of records that were sent with an unknown outcome.
     pub unknown: u64,
     /// The number of acknowledged records that are missing from the log.
@@ -212,7 +207,7 @@ pub struct Checks {
 
 /// The longest client stalls and the cluster's recovery time, in milliseconds.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct Gaps {
+pub struct LongestGaps {
     /// The longest time between two acknowledgements of a partition.
     pub write_ms: f64,
     /// The longest time between two consumed records of a partition.
@@ -228,7 +223,7 @@ pub struct Gaps {
 /// phase that did not occur is 0. All fields are `null` if the servers reported no failover during
 /// the outage.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Phases {
+pub struct FailoverPhases {
     /// The time taken to detect the failure.
     pub detect: Option<f64>,
     /// The time taken to elect a controller.
@@ -242,13 +237,13 @@ pub struct Phases {
     /// The time that the leader change took to reach the new leader.
     pub publish: Option<f64>,
     /// The part of the outage, up to the first acknowledged write, that the other phases do not
-    /// cover. `Cycle::critical_path` has its individual steps.
+    /// cover. `RepeatResult::critical_path` has its individual steps.
     pub first_ack: Option<f64>,
 }
 
-impl Phases {
-    /// All phases in order, with their display names.
-    pub fn named(&self) -> [(&'static str, Option<f64>); 7] {
+impl FailoverPhases {
+    /// In chronological order.
+    pub fn with_display_names(&self) -> [(&'static str, Option<f64>); 7] {
         let Self { detect, elect, load, decide, commit, publish, first_ack } = *self;
         [
             ("Detect", detect),
@@ -264,7 +259,7 @@ impl Phases {
 
 /// An injected fault, whether or not it took effect.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Broken {
+pub struct FaultSummary {
     /// A description, such as `killed broker 2, the leader of partition 0`.
     pub what: String,
     /// The targeted servers.
@@ -279,7 +274,7 @@ pub struct Broken {
 
 /// One partition's longest write stall, and whether a fault hit its leader.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Partition {
+pub struct PartitionGap {
     /// The partition index.
     pub id: i32,
     /// Whether a fault targeted the partition's leader.
@@ -302,21 +297,20 @@ pub struct Timeline {
     pub latency_max_ms: Vec<Option<f64>>,
 }
 
-/// Individual acknowledgements in a short window around the fault.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct CloseUp {
+pub struct AcksAroundFault {
     /// The start of the acknowledgement chart, relative to the fault. Negative means before the
     /// fault.
     pub from_ms: f64,
     /// The end of the acknowledgement chart, relative to the fault.
     pub to_ms: f64,
     /// The acknowledgement times of the partitions with the longest write stalls.
-    pub partitions: Vec<Acks>,
+    pub partitions: Vec<PartitionAcks>,
 }
 
 /// One partition's acknowledgements around the fault.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Acks {
+pub struct PartitionAcks {
     /// The partition index.
     pub id: i32,
     /// Whether a fault targeted the partition's leader.
@@ -325,10 +319,10 @@ pub struct Acks {
     pub acks_ms: Vec<f64>,
 }
 
-/// The result of the consistency checker's self-test. The test removes one acknowledged record from
-/// a copy of the recorded client operations, and the checker must report that record as lost.
+/// The self-test removes one acknowledged record from a copy of the history, and the checker must
+/// report that record as lost.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Judge {
+pub struct CheckerSelfTest {
     /// The record that the checker's self-test removed to simulate a loss. `None` if there was none
     /// to remove.
     pub removed: Option<RecordPosition>,
@@ -347,9 +341,8 @@ pub struct RecordPosition {
     pub offset: Option<i64>,
 }
 
-/// The total resource usage of all servers in a repeat.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
-pub struct Cost {
+pub struct ClusterResourceUsage {
     /// The CPU time that all servers used.
     pub cpu_s: f64,
     /// Peak resident memory.
@@ -360,12 +353,12 @@ pub struct Cost {
     pub seconds: f64,
     /// The ZooKeeper servers' share of the totals, if any ran.
     #[serde(default)]
-    pub zookeeper: Option<Share>,
+    pub zookeeper: Option<ResourceUsage>,
 }
 
 /// The resource usage of a subset of the servers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
-pub struct Share {
+pub struct ResourceUsage {
     /// The CPU time that this subset of the servers used.
     pub cpu_s: f64,
     /// The resident memory of these servers when the whole cluster's memory usage peaked.
@@ -376,7 +369,7 @@ pub struct Share {
 
 /// An acknowledged record that is missing from the log.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Offending {
+pub struct LostRecord {
     /// The kind of violation, which is always `lost`.
     pub kind: String,
     pub partition: i32,
@@ -395,7 +388,7 @@ pub struct Offending {
 
 /// An entry in the report's event list, such as a fault or a leader change.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Event {
+pub struct ClusterEvent {
     /// The time of the event.
     pub at_s: f64,
     /// The event's description for the report, without a final period.

@@ -8,13 +8,13 @@ use locks::lock;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
-use super::inject::Injected;
+use super::inject::InjectedFault;
 use crate::experiment::Experiment;
 use crate::system::System;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The controller and ZooKeeper leader elections during one repetition of an experiment.
+/// The controller and ZooKeeper leader elections during one repeat.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Elections {
     /// The increase in the controller epoch during the run. `null` if the system does not report
@@ -43,19 +43,21 @@ impl ElectionWatcher {
         let (polled, seen) = (system.clone(), leaders.clone());
         polling.spawn(async move {
             loop {
-                note_leader(polled.as_ref(), &seen).await;
+                record_zookeeper_leader(polled.as_ref(), &seen).await;
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         });
-        let first_epoch = epoch(system.as_ref()).await.filter(|_| !experiment.switches_the_mode());
+        let first_epoch =
+            controller_epoch(system.as_ref()).await.filter(|_| !experiment.switches_the_mode());
         Self { system: system.clone(), first_epoch, leaders, polling }
     }
 
-    pub(super) async fn end(mut self, faults: &[Injected]) -> Elections {
+    pub(super) async fn end(mut self, faults: &[InjectedFault]) -> Elections {
         self.polling.shutdown().await;
-        note_leader(self.system.as_ref(), &self.leaders).await;
-        let controller =
-            epoch(self.system.as_ref()).await.and_then(|it| it.checked_sub(self.first_epoch?));
+        record_zookeeper_leader(self.system.as_ref(), &self.leaders).await;
+        let controller = controller_epoch(self.system.as_ref())
+            .await
+            .and_then(|it| it.checked_sub(self.first_epoch?));
         let zookeeper_leaders = lock(&self.leaders).clone();
         let mut failed = faults.iter().filter(|it| !it.transient).flat_map(|it| &it.servers);
         let all = controller.map(|it| it + zookeeper_leaders.len().saturating_sub(1) as u64);
@@ -67,11 +69,11 @@ impl ElectionWatcher {
     }
 }
 
-async fn epoch(system: &dyn System) -> Option<u64> {
+async fn controller_epoch(system: &dyn System) -> Option<u64> {
     Some(system.status().await.ok()?.controller?.epoch)
 }
 
-async fn note_leader(system: &dyn System, leaders: &Mutex<Vec<i32>>) {
+async fn record_zookeeper_leader(system: &dyn System, leaders: &Mutex<Vec<i32>>) {
     if let Ok(Some(leader)) = system.ensemble_leader().await {
         let mut leaders = lock(leaders);
         leaders.push(leader.id);

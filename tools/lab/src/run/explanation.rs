@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use critical_path::{Outage, Path, Phase, Recorded};
+use critical_path::{Outage, Path, Phase, RecordedEvent};
 use recorder::PartitionId;
 use serde::{Deserialize, Serialize};
 
-use super::conditions::Conditions;
-use super::cycle::Phases;
-use super::measures::ms;
-use crate::experiment::Measure;
+use super::conditions::TestConditions;
+use super::cycle::FailoverPhases;
+use super::measures::us_to_ms;
+use crate::experiment::MeasuredOperation;
 
 /// The chain of server events that determined an outage's duration.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -24,20 +24,23 @@ pub struct CriticalPath {
 
 impl CriticalPath {
     pub(super) fn find(
-        events: &[Recorded],
-        measure: Measure,
+        events: &[RecordedEvent],
+        measure: MeasuredOperation,
         partition: &PartitionId,
         outage: Outage,
     ) -> Self {
         let (mut path, partition) = match measure {
-            Measure::Admin => (critical_path::of_admin_requests(events, outage), None),
-            _ => (critical_path::of_writes(events, partition, outage), Some(partition.index)),
+            MeasuredOperation::Admin => (critical_path::explain_admin_outage(events, outage), None),
+            _ => (
+                critical_path::explain_write_outage(events, partition, outage),
+                Some(partition.index),
+            ),
         };
         // Choose which client settings the report lists as limiting the client's recovery time. If
         // the cluster detected the failure by a timeout, the failed broker's connections stayed
         // open, so the clients also had to wait for a timeout. Otherwise the clients' backoffs
         // apply.
-        let settings = match path.of(Phase::Detect).any(|it| !it.settings.is_empty()) {
+        let settings = match path.steps_in(Phase::Detect).any(|it| !it.settings.is_empty()) {
             true => ["socket.timeout.ms", "topic.metadata.refresh.interval.ms"],
             false => ["retry.backoff.max.ms", "reconnect.backoff.max.ms"],
         };
@@ -48,14 +51,14 @@ impl CriticalPath {
         }
         Self {
             partition,
-            phases_ms: Phase::ALL.map(|it| (it, ms(path.us(it)))).into(),
+            phases_ms: Phase::ALL.map(|it| (it, us_to_ms(path.phase_us(it)))).into(),
             steps: path,
         }
     }
 
     /// Adds `linger.ms` and `transaction_ms`, if they are nonzero, to the settings that the report
     /// lists for the outage's client-side steps. Both delay sends, and so can lengthen those steps.
-    pub(super) fn with_batching(mut self, conditions: &Conditions) -> Self {
+    pub(super) fn with_batching_settings(mut self, conditions: &TestConditions) -> Self {
         let linger_ms = conditions.producer.get("linger.ms").and_then(|it| it.parse().ok());
         let transaction_ms = conditions.workload.get("transaction_ms").map(|it| f64::from(*it));
         let waits = [("linger.ms", linger_ms), ("transaction_ms", transaction_ms)];
@@ -66,23 +69,22 @@ impl CriticalPath {
         self
     }
 
-    /// The total time that the outage spent in `phase`, such as failure detection.
-    pub fn ms(&self, phase: Phase) -> f64 {
-        ms(self.steps.us(phase))
+    pub fn phase_ms(&self, phase: Phase) -> f64 {
+        us_to_ms(self.steps.phase_us(phase))
     }
 
     /// Whether the outage was ended by a failover: a committed leader or ISR change for writes, or
     /// a controller election for admin requests.
     pub fn is_failover(&self) -> bool {
         let required = if self.partition.is_some() { Phase::Commit } else { Phase::Elect };
-        self.steps.of(required).next().is_some()
+        self.steps.steps_in(required).next().is_some()
     }
 
     /// Sums the durations of the outage's steps by failover phase. A phase without its own field in
-    /// `Phases` is added to `Phases::first_ack`.
-    pub(super) fn summary(&self) -> Phases {
+    /// `FailoverPhases` is added to `FailoverPhases::first_ack`.
+    pub(super) fn failover_phases(&self) -> FailoverPhases {
         if !self.is_failover() {
-            return Phases::default();
+            return FailoverPhases::default();
         }
         let named = [
             Phase::Detect,
@@ -93,9 +95,18 @@ impl CriticalPath {
             Phase::Publish,
         ];
         let rest_us =
-            self.steps.total_us() - named.iter().map(|it| self.steps.us(*it)).sum::<u64>();
-        let [detect, elect, load, decide, commit, publish] = named.map(|it| Some(self.ms(it)));
-        Phases { detect, elect, load, decide, commit, publish, first_ack: Some(ms(rest_us)) }
+            self.steps.total_us() - named.iter().map(|it| self.steps.phase_us(*it)).sum::<u64>();
+        let [detect, elect, load, decide, commit, publish] =
+            named.map(|it| Some(self.phase_ms(it)));
+        FailoverPhases {
+            detect,
+            elect,
+            load,
+            decide,
+            commit,
+            publish,
+            first_ack: Some(us_to_ms(rest_us)),
+        }
     }
 }
 
@@ -107,7 +118,10 @@ mod tests {
     fn phases_are_unknown_without_a_recorded_failover() {
         let partition = PartitionId { topic: "orders".into(), index: 0 };
         let outage = Outage { fault_us: 0, from_us: 40_000, to_us: 90_000 };
-        let path = CriticalPath::find(&[], Measure::Writes, &partition, outage);
-        assert_eq!((path.summary(), path.ms(Phase::Unexplained)), (Phases::default(), 50.0));
+        let path = CriticalPath::find(&[], MeasuredOperation::Writes, &partition, outage);
+        assert_eq!(
+            (path.failover_phases(), path.phase_ms(Phase::Unexplained)),
+            (FailoverPhases::default(), 50.0)
+        );
     }
 }

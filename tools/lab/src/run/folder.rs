@@ -20,18 +20,17 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use client::words::plural;
 use cluster::ServerId;
-use critical_path::Recorded;
+use critical_path::RecordedEvent;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::cycle::Cycle;
+use super::cycle::RepeatResult;
 use crate::experiment::{Experiment, Timeouts};
 use crate::system::System;
 use history::{FinalRead, History};
 
-/// The maximum size of the log output that is saved for each server in each repetition of the
-/// experiment.
+/// The maximum size of the log output that is saved for each server in each repeat.
 const LOG_BYTES_MAX: u64 = 4 << 20;
 /// The zstd level for the files of recorded client operations. They are repetitive text, so the
 /// fastest level is good enough.
@@ -57,13 +56,12 @@ pub struct RunOptions {
     pub overrides: Vec<(String, String)>,
 }
 
-/// The output directory of a run.
 #[derive(Debug, Clone)]
-pub struct Folder {
+pub struct RunDirectory {
     path: PathBuf,
 }
 
-impl Folder {
+impl RunDirectory {
     /// Creates the directory for a new run, or opens that of a run to resume.
     pub fn open(path: &Path, resume: bool, text: &str, options: &RunOptions) -> Result<Self> {
         let folder = Self { path: path.to_owned() };
@@ -122,13 +120,13 @@ impl Folder {
     }
 
     /// Opens the directory of an earlier run for reading.
-    pub(crate) fn existing(path: &Path) -> Self {
+    pub(crate) fn open_existing(path: &Path) -> Self {
         Self { path: path.to_owned() }
     }
 
     /// Saves the definition of each system under test in `systems.json`. Fails if the directory
     /// already has results for a system with the same name but a different definition.
-    pub(super) fn register(&self, systems: &[(&dyn System, Value)]) -> Result<()> {
+    pub(super) fn register_systems(&self, systems: &[(&dyn System, Value)]) -> Result<()> {
         let path = self.path.join("systems.json");
         let mut known: BTreeMap<String, Value> =
             if path.exists() { read_json(&path)? } else { BTreeMap::new() };
@@ -174,22 +172,27 @@ impl Folder {
         &self.path
     }
 
-    fn cycle(&self, system: &str, repeat: u32) -> PathBuf {
+    fn result_path(&self, system: &str, repeat: u32) -> PathBuf {
         self.path.join("cycles").join(format!("{system}-{repeat:03}.json"))
     }
 
-    /// Loads the saved result of one repetition of the experiment. `None` if that repetition has
-    /// not completed.
-    pub(crate) fn done(&self, system: &str, repeat: u32) -> Result<Option<Cycle>> {
-        let path = self.cycle(system, repeat);
-        let mut cycle: Option<Cycle> = path.exists().then(|| read_json(&path)).transpose()?;
-        cycle.iter_mut().for_each(Cycle::infer_unobserved);
+    /// Returns `None` if the repeat has not completed.
+    pub(crate) fn load_result(&self, system: &str, repeat: u32) -> Result<Option<RepeatResult>> {
+        let path = self.result_path(system, repeat);
+        let mut cycle: Option<RepeatResult> =
+            path.exists().then(|| read_json(&path)).transpose()?;
+        cycle.iter_mut().for_each(RepeatResult::infer_incomplete_metrics);
         Ok(cycle)
     }
 
-    /// Saves one repetition's result and client operations. The result file is written last,
-    /// because it marks the repetition as complete.
-    pub(super) fn keep(&self, cycle: &Cycle, history: Option<&History>, whole: bool) -> Result<()> {
+    /// Also saves the history. The result file is written last, because it marks the repeat as
+    /// complete.
+    pub(super) fn save_result(
+        &self,
+        cycle: &RepeatResult,
+        history: Option<&History>,
+        whole: bool,
+    ) -> Result<()> {
         if let Some(history) = history {
             let part = if whole { "" } else { PARTIAL };
             let name = format!("{}-{:03}{part}.jsonl.zst", cycle.system, cycle.repeat);
@@ -197,10 +200,10 @@ impl Folder {
                 Ok(history::write(history, file)?)
             })?;
         }
-        write_json(&self.cycle(&cycle.system, cycle.repeat), cycle)
+        write_json(&self.result_path(&cycle.system, cycle.repeat), cycle)
     }
 
-    pub(super) fn keep_events(&self, cycle: &Cycle, events: &[Recorded]) -> Result<()> {
+    pub(super) fn save_events(&self, cycle: &RepeatResult, events: &[RecordedEvent]) -> Result<()> {
         if events.is_empty() {
             return Ok(());
         }
@@ -210,8 +213,7 @@ impl Folder {
         })
     }
 
-    /// Saves the events recorded from the user's application in one repeat.
-    pub(super) fn keep_application_history(
+    pub(super) fn save_application_history(
         &self,
         system: &str,
         repeat: u32,
@@ -221,8 +223,7 @@ impl Folder {
         write_compressed(&path, |file| Ok(application::file::write(history, BufWriter::new(file))?))
     }
 
-    /// Creates the directory for the logs of one repetition of the experiment.
-    pub(super) fn logs(&self, system: &str, repeat: u32) -> Result<PathBuf> {
+    pub(super) fn create_log_directory(&self, system: &str, repeat: u32) -> Result<PathBuf> {
         let folder = self.path.join(format!("logs/{system}-{repeat:03}"));
         fs::create_dir_all(&folder)
             .with_context(|| format!("cannot create {}", folder.display()))?;
@@ -230,11 +231,16 @@ impl Folder {
     }
 
     /// Saves each server's log output from the file position in `marks` onward.
-    pub(super) fn keep_logs(&self, repeat: u32, system: &dyn System, marks: &Marks) -> Result<()> {
-        let folder = self.logs(&system.id(), repeat)?;
+    pub(super) fn save_server_logs(
+        &self,
+        repeat: u32,
+        system: &dyn System,
+        log_positions: &LogFilePositions,
+    ) -> Result<()> {
+        let folder = self.create_log_directory(&system.id(), repeat)?;
         for (server, _) in system.servers()? {
-            let Some(output) = system.output(server) else { continue };
-            let from = marks.0.get(&server).copied().unwrap_or(0);
+            let Some(output) = system.output_file(server) else { continue };
+            let from = log_positions.0.get(&server).copied().unwrap_or(0);
             let name = format!("{}-{}.log", server.role, server.id);
             let copy = || -> Result<()> {
                 let mut log = File::open(&output)?;
@@ -264,12 +270,12 @@ fn write_compressed(
 
 /// The length of each server's log file at one point in time.
 #[derive(Debug, Default)]
-pub(super) struct Marks(BTreeMap<ServerId, u64>);
+pub(super) struct LogFilePositions(BTreeMap<ServerId, u64>);
 
-impl Marks {
+impl LogFilePositions {
     pub(super) fn of(system: &dyn System) -> Self {
         let servers = system.servers().unwrap_or_default().into_iter().map(|(id, _)| id);
-        let length = |id| fs::metadata(system.output(id)?).ok().map(|it| it.len());
+        let length = |id| fs::metadata(system.output_file(id)?).ok().map(|it| it.len());
         Self(servers.filter_map(|id| Some((id, length(id)?))).collect())
     }
 }
@@ -279,7 +285,8 @@ pub(crate) fn read_experiment(folder: &Path) -> Result<Experiment> {
     let path = folder.join("experiment.toml");
     let options: RunOptions = read_json(&folder.join("run.json"))?;
     let name = path.display().to_string();
-    let mut experiment = Experiment::parse_with(&name, &text::read(&path)?, &options.overrides)?;
+    let mut experiment =
+        Experiment::parse_with_overrides(&name, &text::read(&path)?, &options.overrides)?;
     experiment.timeouts = options.timeouts;
     if options.partitions > 0 {
         experiment.load.partitions = options.partitions;
@@ -357,7 +364,7 @@ mod tests {
         let open = |words: &str, seconds: u32| {
             let fault = format!("[[fault]]\nat_s = 1\nkill = 'all'\nfor_s = {seconds}");
             let text = format!("# {words}\nabout = '{words}'\n{fault}");
-            Folder::open(directory.path(), true, &text, &options)
+            RunDirectory::open(directory.path(), true, &text, &options)
         };
         open("old", 2).unwrap();
         open("new", 2).unwrap();
@@ -366,21 +373,22 @@ mod tests {
     }
 
     #[test]
-    fn saved_results_belong_to_one_definition_of_a_system() {
+    fn a_system_with_saved_results_cannot_change_its_definition() {
         let directory = tempfile::tempdir().unwrap();
-        let (folder, file) = (Folder::existing(directory.path()), directory.path().join("a.toml"));
+        let (folder, file) =
+            (RunDirectory::open_existing(directory.path()), directory.path().join("a.toml"));
         let register = |kill: &str| {
             let text =
                 "name = 'A'\nbootstrap = ''\nsession_ms = 1\nbrokers = [1]\nstart = ''\nkill = ";
             fs::write(&file, format!("{text}{kill}")).unwrap();
-            let system = crate::system::Described::read(&file, &Default::default()).unwrap();
+            let system = crate::system::ExternalCluster::read(&file, &Default::default()).unwrap();
             let identity = system.description().unwrap().identity.clone();
-            folder.register(&[(&system, identity)]).map_err(|error| error.to_string())
+            folder.register_systems(&[(&system, identity)]).map_err(|error| error.to_string())
         };
         fs::create_dir(directory.path().join("cycles")).unwrap();
         register("'a typo'").unwrap();
         register("'kill'").unwrap();
-        fs::write(folder.cycle("a", 1), "").unwrap();
+        fs::write(folder.result_path("a", 1), "").unwrap();
         register("'kill' # with a comment").unwrap();
         assert!(register("'true'").unwrap_err().contains("a different cluster description"));
         fs::remove_file(directory.path().join("systems.json")).unwrap();

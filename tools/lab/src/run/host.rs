@@ -10,9 +10,8 @@ use client::words::plural;
 use cluster::find_binaries;
 use serde::{Deserialize, Serialize};
 
-/// The host of a run.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Host {
+pub struct HostInfo {
     /// The CPU cores available to this process.
     pub cores: usize,
     /// Total memory.
@@ -23,9 +22,8 @@ pub struct Host {
     pub load_before: f64,
 }
 
-impl Host {
-    /// Reads the current state of this host.
-    pub fn now() -> Self {
+impl HostInfo {
+    pub fn current() -> Self {
         Self {
             cores: std::thread::available_parallelism().map_or(1, usize::from),
             memory_mb: procinfo::total_memory_kib().unwrap_or(0) / 1000,
@@ -40,8 +38,7 @@ impl Host {
     }
 }
 
-/// A digest of the binaries of Janus's servers.
-pub(super) fn build_of_servers() -> Result<String> {
+pub(super) fn server_binaries_digest() -> Result<String> {
     static BUILD: OnceLock<String> = OnceLock::new();
     if let Some(build) = BUILD.get() {
         return Ok(build.clone());
@@ -54,7 +51,7 @@ pub(super) fn build_of_servers() -> Result<String> {
     Ok(BUILD.get_or_init(|| format!("{:016x}", hasher.finish())).clone())
 }
 
-impl fmt::Display for Host {
+impl fmt::Display for HostInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let gigabytes = (self.memory_mb as f64 / 1000.0).round();
         write!(f, "{}, {gigabytes} GB, Linux {}", plural(self.cores, "core"), self.kernel)?;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use client::words::plural;
-use cluster::{BadDisk, Role, ServerId, WallClock};
+use cluster::{FaultyDisk, Role, ServerId, WallClock};
 use futures::future::try_join_all;
 use locks::lock;
 use rand::rngs::StdRng;
@@ -18,17 +18,17 @@ use rand::{RngExt, SeedableRng};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-use super::active_faults::{ActiveFaults, Process};
-use super::confirm::{Connections, Endpoints, Watch};
-use super::describe::{describe, names};
-use super::network_faults::{self, NetworkFaults, Node};
-use super::supervisor::Supervisor;
-use super::switch::Switch;
-use super::targets::Targets;
+use super::active_faults::{ActiveFaults, ProcessState};
+use super::confirm::{Endpoints, LivenessProbe, PreFaultConnections};
+use super::describe::{describe_injected_fault, join_server_names};
+use super::network_faults::{self, LinkEndpoint, NetworkFaults};
+use super::supervisor::ApplicationSupervisor;
+use super::switch::ModeSwitchTracker;
+use super::targets::TargetResolver;
 use crate::disk;
-use crate::experiment::{Act, Experiment, Fault, FaultTarget, Lasting};
+use crate::experiment::{Experiment, Fault, FaultDuration, FaultKind, FaultTarget};
 use crate::publisher::RunClock;
-use crate::system::{Signal, System, first_signal};
+use crate::system::{Signal, System, injection_signal};
 
 /// How long the cluster may take to become healthy after a server restarts.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
@@ -36,14 +36,13 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to look for partition leaders while another fault may keep the brokers from responding.
 const LEADERS_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long a `lose_response` fault waits for a response to drop.
+/// How long a `drop_next_response` fault waits for a response to drop.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// An injected fault.
 #[derive(Debug, Clone)]
-pub(super) struct Injected {
+pub(super) struct InjectedFault {
     pub what: String,
     pub servers: Vec<ServerId>,
     /// The time at which the fault was scheduled to start. It may be injected slightly later,
@@ -70,8 +69,7 @@ pub(super) struct Injected {
     pub failed: Option<String>,
 }
 
-/// A progress event from the fault injector.
-pub(super) enum Notice<'a> {
+pub(super) enum InjectorEvent<'a> {
     /// A fault is about to be injected.
     Begins { what: &'a str, transient: bool },
     /// A fault has taken full effect. Not sent for transient faults, which should cause no outage.
@@ -80,23 +78,22 @@ pub(super) enum Notice<'a> {
     Ended(&'a str),
 }
 
-/// A scheduled action of the fault injector: inject a fault, or end one.
-enum Step {
-    Break(usize),
+enum InjectorStep {
+    Inject(usize),
     Restore { fault: usize, injected: usize },
 }
 
-pub(super) struct Injector<'a> {
+pub(super) struct FaultInjector<'a> {
     system: &'a Arc<dyn System>,
     experiment: &'a Experiment,
-    targets: Targets<'a>,
-    application: Option<&'a Supervisor>,
+    targets: TargetResolver<'a>,
+    application: Option<&'a ApplicationSupervisor>,
     clock: RunClock,
     random: StdRng,
-    /// The number of the current repetition of the experiment, starting at 1.
+    /// The number of the current repeat, starting at 1.
     number: u32,
     /// The switch between ZooKeeper mode and raft mode that is in progress, if any.
-    switch: Option<Switch>,
+    switch: Option<ModeSwitchTracker>,
     network: NetworkFaults<'a>,
     endpoints: Endpoints,
     /// The faults currently in effect, shared with background tasks such as a rolling restart.
@@ -110,12 +107,12 @@ pub(super) struct Injector<'a> {
     clock_readings: BTreeMap<usize, u64>,
 }
 
-impl<'a> Injector<'a> {
+impl<'a> FaultInjector<'a> {
     pub(super) async fn new(
         experiment: &'a Experiment,
         number: u32,
-        targets: Targets<'a>,
-        application: Option<&'a Supervisor>,
+        targets: TargetResolver<'a>,
+        application: Option<&'a ApplicationSupervisor>,
         clock: RunClock,
     ) -> Result<Self> {
         let system = targets.system;
@@ -125,10 +122,13 @@ impl<'a> Injector<'a> {
             targets,
             application,
             clock,
-            random: StdRng::seed_from_u64(experiment.seed_of(number)),
+            random: StdRng::seed_from_u64(experiment.repeat_seed(number)),
             number,
             switch: None,
-            network: NetworkFaults::new(system.network(), application.map(Supervisor::proxy)),
+            network: NetworkFaults::new(
+                system.network(),
+                application.map(ApplicationSupervisor::proxy),
+            ),
             endpoints: Endpoints::find(system.as_ref()).await?,
             active: Arc::default(),
             disk_accesses: BTreeSet::new(),
@@ -137,7 +137,10 @@ impl<'a> Injector<'a> {
     }
 
     /// Injects all faults. Calls `notify` for each just before its first signal.
-    pub(super) async fn run(mut self, mut notify: impl FnMut(Notice<'_>)) -> Result<Vec<Injected>> {
+    pub(super) async fn run(
+        mut self,
+        mut notify: impl FnMut(InjectorEvent<'_>),
+    ) -> Result<Vec<InjectedFault>> {
         let begin_us = self.clock.now_us();
         let after = |seconds: f64| (seconds * 1e6) as u64;
         let faults = &self.experiment.faults;
@@ -152,46 +155,48 @@ impl<'a> Injector<'a> {
         // Order the faults that wait for a step of a ZooKeeper/raft mode switch last, so that they
         // come after the fault that starts the switch.
         drawn.sort_by_key(|index| faults[*index].during.is_some());
-        let mut steps: Vec<(u64, Step)> = Vec::new();
+        let mut steps: Vec<(u64, InjectorStep)> = Vec::new();
         for index in drawn {
             let Fault { at_s, spread_s, .. } = faults[index];
             let at_s = at_s + spread_s * self.random.random::<f64>();
-            steps.push((begin_us + after(at_s), Step::Break(index)));
+            steps.push((begin_us + after(at_s), InjectorStep::Inject(index)));
         }
         // Sort the faults so that those with the same start time are injected in their order in the
         // experiment file. Faults that wait for a mode switch step go last.
-        steps.sort_by_key(|(_, Step::Break(index) | Step::Restore { fault: index, .. })| {
-            (faults[*index].during.is_some(), *index)
-        });
-        let mut done: Vec<Injected> = Vec::new();
+        steps.sort_by_key(
+            |(_, InjectorStep::Inject(index) | InjectorStep::Restore { fault: index, .. })| {
+                (faults[*index].during.is_some(), *index)
+            },
+        );
+        let mut done: Vec<InjectedFault> = Vec::new();
         // Tasks for the faults that run in the background, such as a rolling restart. Dropping the
         // set cancels them.
-        let mut beside: JoinSet<(usize, u64, Result<Completed>)> = JoinSet::new();
+        let mut background_tasks: JoinSet<(usize, u64, Result<OperationOutcome>)> = JoinSet::new();
         let (mut watches, mut connections) = (BTreeMap::new(), BTreeMap::new());
         while let Some(next) = (0..steps.len()).min_by_key(|index| steps[*index].0) {
             let (due_us, step) = steps.remove(next);
             self.clock.sleep_until(due_us).await;
             match step {
-                Step::Break(index) => {
+                InjectorStep::Inject(index) => {
                     let fault = &self.experiment.faults[index];
                     let (injected, opened) = self.inject(fault, done.len(), &mut notify).await?;
                     connections.insert(done.len(), opened);
-                    if first_signal(fault.act).is_some() {
-                        watches.insert(done.len(), self.endpoints.watch(&injected.servers));
+                    if injection_signal(fault.act).is_some() {
+                        watches.insert(done.len(), self.endpoints.start_probing(&injected.servers));
                         if !fault.transient {
-                            notify(Notice::Applied);
+                            notify(InjectorEvent::Applied);
                         }
                     }
                     match (fault.act, fault.lasts) {
-                        (Act::LoseResponse(api), _) => {
+                        (FaultKind::LoseResponse(api), _) => {
                             let proxy =
                                 self.application.context("no application is running")?.proxy();
                             let (lost, number, clock) = (
-                                proxy.lose_response(api, RESPONSE_TIMEOUT),
+                                proxy.drop_next_response(api, RESPONSE_TIMEOUT),
                                 done.len(),
                                 self.clock,
                             );
-                            beside.spawn(async move {
+                            background_tasks.spawn(async move {
                                 let none = (!lost.await)
                                     .then(|| format!("the application got no {api:?} response"));
                                 (
@@ -201,18 +206,18 @@ impl<'a> Injector<'a> {
                                 )
                             });
                         }
-                        (_, Lasting::Once) => {
+                        (_, FaultDuration::Once) => {
                             let (system, clock) = (self.system.clone(), self.clock);
                             let (servers, number) = (injected.servers.clone(), done.len());
                             let (act, endpoints) = (fault.act, self.endpoints.clone());
                             let active = self.active.clone();
                             let (kill, killed) = oneshot::channel();
-                            if let (Act::Switch, Some(switch)) = (act, &mut self.switch) {
+                            if let (FaultKind::Switch, Some(switch)) = (act, &mut self.switch) {
                                 switch.kill_command = Some(kill);
                             }
-                            beside.spawn(async move {
+                            background_tasks.spawn(async move {
                                 let what = tokio::select! {
-                                    what = go_through(system.as_ref(), act, &servers, &endpoints, &active) => what,
+                                    what = run_cluster_operation(system.as_ref(), act, &servers, &endpoints, &active) => what,
                                     Ok(()) = killed => Ok(("the switch command was killed".into(), None)),
                                 };
                                 (number, clock.now_us(), what)
@@ -220,25 +225,27 @@ impl<'a> Injector<'a> {
                         }
                         (_, lasts) => {
                             let lasts = after(lasts.seconds(self.system.session_ms()));
-                            let restore = Step::Restore { fault: index, injected: done.len() };
+                            let restore =
+                                InjectorStep::Restore { fault: index, injected: done.len() };
                             steps.push((injected.at_us + lasts, restore));
                         }
                     }
-                    done.push(Injected { due_us, ..injected });
+                    done.push(InjectedFault { due_us, ..injected });
                 }
-                Step::Restore { fault, injected } => {
+                InjectorStep::Restore { fault, injected } => {
                     let fault = &self.experiment.faults[fault];
                     if let Some(watch) = watches.remove(&injected) {
-                        self.confirm(watch, &mut done, injected).await;
+                        self.confirm_effect(watch, &mut done, injected).await;
                     } else if !fault.transient {
-                        notify(Notice::Applied);
+                        notify(InjectorEvent::Applied);
                     }
-                    let is_pause = fault.act == Act::Pause;
+                    let is_pause = fault.act == FaultKind::Pause;
                     // Take the connections that were opened before the fault. For a pause, skip the
                     // check that they survived if a later fault targeted the same broker, because
                     // that fault may have killed it.
                     let opened = connections.remove(&injected);
-                    let opened = opened.filter(|_| !is_pause || !is_hit_again(&done[injected..]));
+                    let opened =
+                        opened.filter(|_| !is_pause || !is_targeted_again(&done[injected..]));
                     let (number, injected) = (injected, &mut done[injected]);
                     self.restore(fault, number, injected).await?;
                     let opened = opened.filter(|_| injected.restored == injected.servers);
@@ -246,23 +253,26 @@ impl<'a> Injector<'a> {
                     let other_kind = opened.unwrap_or_default().check(is_pause).await;
                     injected.without_effect = injected.without_effect.take().or(other_kind);
                     if !injected.restored.is_empty() {
-                        notify(Notice::Ended(&format!("{} restored", names(&injected.restored))));
+                        notify(InjectorEvent::Ended(&format!(
+                            "{} restored",
+                            join_server_names(&injected.restored)
+                        )));
                     }
                 }
             }
         }
-        while let Some(ended) = beside.join_next().await {
+        while let Some(ended) = background_tasks.join_next().await {
             let (injected, until_us, what) = ended.context("a fault injection task panicked")?;
             done[injected].until_us = Some(until_us);
             match what {
                 Ok((what, unconfirmed)) => {
-                    notify(Notice::Ended(&what));
+                    notify(InjectorEvent::Ended(&what));
                     let known = &mut done[injected].without_effect;
                     *known = known.take().or(unconfirmed);
                 }
                 Err(error) => done[injected].failed = Some(format!("{error:#}")),
             }
-            notify(Notice::Applied);
+            notify(InjectorEvent::Applied);
         }
         Ok(done)
     }
@@ -271,53 +281,58 @@ impl<'a> Injector<'a> {
         &mut self,
         fault: &Fault,
         number: usize,
-        notify: &mut impl FnMut(Notice<'_>),
-    ) -> Result<(Injected, Connections)> {
+        notify: &mut impl FnMut(InjectorEvent<'_>),
+    ) -> Result<(InjectedFault, PreFaultConnections)> {
         let targets = self.targets;
-        let meant = targets.all(&fault.whom, &mut self.random).await?;
-        let running = targets.running()?;
+        let meant = targets.resolve_all(&fault.whom, &mut self.random).await?;
+        let running = targets.running_servers()?;
         // Target the running servers, and also those that another active fault has stopped, because
         // the other fault may end before this one.
-        let is_target = |id: &ServerId| running.contains(id) || self.process(*id) == Process::Down;
+        let is_target =
+            |id: &ServerId| running.contains(id) || self.process_state(*id) == ProcessState::Down;
         let servers: Vec<ServerId> = meant.iter().copied().filter(is_target).collect();
-        let from = targets.all(&fault.from, &mut self.random).await?;
+        let from = targets.resolve_all(&fault.from, &mut self.random).await?;
         self.endpoints.add(self.system.as_ref(), &servers);
-        let links = self.links(fault, &servers, from);
-        let mut idle = (servers.is_empty() && !meant.is_empty())
-            .then(|| format!("the target was not running ({})", names(&Vec::from_iter(meant))));
+        let links = self.affected_links(fault, &servers, from);
+        let mut idle = (servers.is_empty() && !meant.is_empty()).then(|| {
+            format!("the target was not running ({})", join_server_names(&Vec::from_iter(meant)))
+        });
         if servers.is_empty()
-            && !self.has_application(&fault.whom)
-            && fault.whom.iter().any(|whom| !whom.is_of_a_switch())
+            && !self.targets_application(&fault.whom)
+            && fault.whom.iter().any(|whom| !whom.requires_mode_switch())
         {
             idle.get_or_insert_with(|| "the cluster has no such servers".into());
         }
-        if fault.act.is_of_the_network() && links.is_empty() {
+        if fault.act.is_network_fault() && links.is_empty() {
             idle.get_or_insert_with(|| "the fault matched no link between servers".into());
         }
         let is_alone = lock(&self.active).is_empty();
         let led = match is_alone {
-            true => targets.led_by(&servers).await?,
+            true => targets.partitions_led_by(&servers).await?,
             false => {
-                let led = tokio::time::timeout(LEADERS_TIMEOUT, targets.led_by(&servers)).await;
+                let led =
+                    tokio::time::timeout(LEADERS_TIMEOUT, targets.partitions_led_by(&servers))
+                        .await;
                 led.ok().and_then(Result::ok).unwrap_or_default()
             }
         };
         let mut servers = servers;
-        if fault.act == Act::Switch {
-            let active = targets.all(&[FaultTarget::ActiveController], &mut self.random).await?;
+        if fault.act == FaultKind::Switch {
+            let active =
+                targets.resolve_all(&[FaultTarget::ActiveController], &mut self.random).await?;
             let old = active.first().context("no controller is active")?;
-            self.switch = Some(Switch::begin(self.system.as_ref(), *old)?);
+            self.switch = Some(ModeSwitchTracker::begin(self.system.as_ref(), *old)?);
         }
         if let Some(step) = fault.during {
             // Wait for the ZooKeeper/raft mode switch to reach `step`, then resolve the targets
             // that name the old or new controller. All other targets were resolved beforehand,
             // because a step such as the metadata freeze is short.
             let switch = self.switch.as_mut().context("no mode switch is in progress")?;
-            switch.reach(step).await?;
-            servers.extend(fault.whom.iter().filter_map(|whom| switch.controller(*whom)));
+            switch.wait_for_step(step).await?;
+            servers.extend(fault.whom.iter().filter_map(|whom| switch.resolve_controller(*whom)));
         }
-        let mut injected = Injected {
-            what: describe(fault, &servers),
+        let mut injected = InjectedFault {
+            what: describe_injected_fault(fault, &servers),
             led,
             due_us: 0,
             at_us: 0,
@@ -327,25 +342,25 @@ impl<'a> Injector<'a> {
             without_effect: idle,
             bystander: None,
             transient: fault.transient,
-            gradual: fault.lasts == Lasting::Once,
+            gradual: fault.lasts == FaultDuration::Once,
             failed: None,
             servers,
         };
         let mut signalled = injected.servers.clone();
-        signalled.retain(|id| self.process(*id) < Process::under(fault.act));
+        signalled.retain(|id| self.process_state(*id) < ProcessState::during_fault(fault.act));
         let mut responsive = signalled.clone();
-        responsive.retain(|id| self.process(*id) == Process::Running);
+        responsive.retain(|id| self.process_state(*id) == ProcessState::Running);
         let connections = self.endpoints.connect(&responsive).await;
-        self.note_disk_accesses(&injected.servers);
+        self.record_disk_accesses(&injected.servers);
         if !injected.gradual {
             lock(&self.active).begin(number, fault.act, &injected.servers);
         }
-        notify(Notice::Begins { what: &injected.what, transient: fault.transient });
+        notify(InjectorEvent::Begins { what: &injected.what, transient: fault.transient });
         injected.at_us = self.clock.now_us();
-        if let Some(signal) = first_signal(fault.act) {
-            self.send(&signalled, signal).await?;
+        if let Some(signal) = injection_signal(fault.act) {
+            self.signal_all(&signalled, signal).await?;
             if let Some(application) =
-                self.application.filter(|_| self.has_application(&fault.whom))
+                self.application.filter(|_| self.targets_application(&fault.whom))
             {
                 application.begin_fault(number, signal).await;
             }
@@ -357,23 +372,23 @@ impl<'a> Injector<'a> {
                 (!killed).then(|| "the switch command had already exited".into());
         }
         match fault.act {
-            act if act.is_of_the_network() => self.network.begin(number, act, &links),
-            Act::Clock { .. } => {
-                let readings = self.set_clocks(&injected.servers)?;
+            act if act.is_network_fault() => self.network.begin(number, act, &links),
+            FaultKind::Clock { .. } => {
+                let readings = self.apply_clock_skews(&injected.servers)?;
                 self.clock_readings.insert(number, readings);
             }
-            Act::Disk(_) => self.set_disks(&injected.servers)?,
-            Act::Unplug | Act::Flip => self.damage(fault, &mut injected)?,
+            FaultKind::Disk(_) => self.apply_disk_faults(&injected.servers)?,
+            FaultKind::Unplug | FaultKind::Flip => self.corrupt_files(fault, &mut injected)?,
             _ => {}
         }
         Ok((injected, connections))
     }
 
     /// Checks that a fault has stopped its targets and no other broker.
-    async fn confirm(&self, watch: Watch, done: &mut [Injected], index: usize) {
+    async fn confirm_effect(&self, watch: LivenessProbe, done: &mut [InjectedFault], index: usize) {
         let targeted: Vec<ServerId> = done.iter().flat_map(|it| it.servers.clone()).collect();
         let (unconfirmed, bystander) =
-            tokio::join!(watch.end(), self.endpoints.unresponsive_except(&targeted));
+            tokio::join!(watch.end(), self.endpoints.find_unresponsive_bystander(&targeted));
         let injected = &mut done[index];
         injected.without_effect = injected.without_effect.take().or(unconfirmed);
         injected.bystander = bystander;
@@ -384,70 +399,75 @@ impl<'a> Injector<'a> {
         &mut self,
         fault: &Fault,
         number: usize,
-        injected: &mut Injected,
+        injected: &mut InjectedFault,
     ) -> Result<()> {
-        self.note_disk_accesses(&injected.servers);
+        self.record_disk_accesses(&injected.servers);
         lock(&self.active).end(number);
-        injected.restored.retain(|id| lock(&self.active).on(*id).next().is_none());
+        injected.restored.retain(|id| lock(&self.active).affecting(*id).next().is_none());
         match fault.act {
-            Act::Kill | Act::Stop | Act::Unplug | Act::Flip => {
-                self.start(&injected.servers).await?
+            FaultKind::Kill | FaultKind::Stop | FaultKind::Unplug | FaultKind::Flip => {
+                self.restart_servers(&injected.servers).await?
             }
-            Act::Pause => {
+            FaultKind::Pause => {
                 let mut resumed = injected.servers.clone();
-                resumed.retain(|id| self.process(*id) == Process::Running);
+                resumed.retain(|id| self.process_state(*id) == ProcessState::Running);
                 injected.resumed = resumed.iter().map(|id| (*id, self.clock.now_us())).collect();
-                self.send(&resumed, Signal::Resume).await?;
+                self.signal_all(&resumed, Signal::Resume).await?;
             }
-            Act::Disk(_) => {
-                self.set_disks(&injected.servers)?;
+            FaultKind::Disk(_) => {
+                self.apply_disk_faults(&injected.servers)?;
                 let mut idle = injected.servers.clone();
                 idle.retain(|id| !self.disk_accesses.contains(&(number, *id)));
                 // Report the disk fault as having had no effect if no target wrote to disk, or if
                 // any targeted broker did not. An idle controller or ZooKeeper server is tolerated,
                 // because it may have nothing to write.
                 if idle == injected.servers || idle.iter().any(|id| id.role == Role::Broker) {
-                    let why = format!("nothing was written to the disk of {}", names(&idle));
+                    let why =
+                        format!("nothing was written to the disk of {}", join_server_names(&idle));
                     injected.without_effect.get_or_insert(why);
                 }
                 // Restart any server that exited because its disk failed.
-                self.start(&injected.servers).await?;
+                self.restart_servers(&injected.servers).await?;
             }
-            Act::Cut(_) | Act::Delay { .. } | Act::Throttle { .. } => {
+            FaultKind::Cut(_) | FaultKind::Delay { .. } | FaultKind::Throttle { .. } => {
                 if !self.network.end(number) {
                     injected
                         .without_effect
                         .get_or_insert_with(|| "no traffic crossed the affected links".into());
                 }
             }
-            Act::Clock { .. } => {
-                if Some(self.set_clocks(&injected.servers)?) == self.clock_readings.remove(&number)
+            FaultKind::Clock { .. } => {
+                if Some(self.apply_clock_skews(&injected.servers)?)
+                    == self.clock_readings.remove(&number)
                 {
                     injected
                         .without_effect
                         .get_or_insert_with(|| "no target read its wall clock".into());
                 }
             }
-            Act::Restart | Act::Replace | Act::Switch | Act::LoseResponse(_) => {}
+            FaultKind::Restart
+            | FaultKind::Replace
+            | FaultKind::Switch
+            | FaultKind::LoseResponse(_) => {}
         }
         self.application.map_or(Ok(()), |it| it.end_fault(number))
     }
 
     /// Whether these targets name the application or its region.
-    fn has_application(&self, targets: &[FaultTarget]) -> bool {
+    fn targets_application(&self, targets: &[FaultTarget]) -> bool {
         let region = self.experiment.application.region.as_deref();
         targets
             .iter()
             .any(|it| *it == FaultTarget::Application || region.is_some() && it.region() == region)
     }
 
-    fn links(
+    fn affected_links(
         &self,
         fault: &Fault,
         servers: &[ServerId],
         mut from: BTreeSet<ServerId>,
-    ) -> Vec<(Node, Node)> {
-        let mut has_application = self.has_application(&fault.from);
+    ) -> Vec<(LinkEndpoint, LinkEndpoint)> {
+        let mut has_application = self.targets_application(&fault.from);
         if fault.from.is_empty() {
             from.extend(self.system.server_ids());
             // Apply the network fault to the user's application only if the fault targets a whole
@@ -455,16 +475,18 @@ impl<'a> Injector<'a> {
             has_application = self.experiment.application.region.is_some()
                 && fault.whom.iter().any(|it| it.region().is_some());
         }
-        let targets = servers.iter().copied().map(Node::Server);
-        let targets = targets.chain(self.has_application(&fault.whom).then_some(Node::Application));
-        let peers =
-            from.into_iter().map(Node::Server).chain(has_application.then_some(Node::Application));
-        network_faults::links(fault.act, &targets.collect(), &peers.collect())
+        let targets = servers.iter().copied().map(LinkEndpoint::Server);
+        let targets = targets
+            .chain(self.targets_application(&fault.whom).then_some(LinkEndpoint::Application));
+        let peers = from
+            .into_iter()
+            .map(LinkEndpoint::Server)
+            .chain(has_application.then_some(LinkEndpoint::Application));
+        network_faults::affected_links(fault.act, &targets.collect(), &peers.collect())
     }
 
-    /// Applies the active clock skews. Returns how many skewed clock reads the servers have made so
-    /// far.
-    fn set_clocks(&self, servers: &[ServerId]) -> Result<u64> {
+    /// Returns how many skewed clock reads the servers have made so far.
+    fn apply_clock_skews(&self, servers: &[ServerId]) -> Result<u64> {
         let set = |&server: &ServerId| {
             let clock: WallClock =
                 self.system.wall_clock(server).context("clock skew is not enabled")?;
@@ -477,66 +499,68 @@ impl<'a> Injector<'a> {
         servers.iter().map(set).sum()
     }
 
-    async fn send(&self, servers: &[ServerId], signal: Signal) -> Result<()> {
-        let signals = servers.iter().map(|server| send(self.system.as_ref(), *server, signal));
+    async fn signal_all(&self, servers: &[ServerId], signal: Signal) -> Result<()> {
+        let signals =
+            servers.iter().map(|server| signal_if_running(self.system.as_ref(), *server, signal));
         try_join_all(signals).await.map(drop)
     }
 
-    fn process(&self, server: ServerId) -> Process {
-        lock(&self.active).process(server)
+    fn process_state(&self, server: ServerId) -> ProcessState {
+        lock(&self.active).process_state(server)
     }
 
     /// Starts the servers that no fault keeps down, in dependency order: ensemble, controllers,
     /// brokers.
-    async fn start(&self, servers: &[ServerId]) -> Result<()> {
+    async fn restart_servers(&self, servers: &[ServerId]) -> Result<()> {
         for &server in servers {
-            let state = self.process(server);
-            if state != Process::Down {
+            let state = self.process_state(server);
+            if state != ProcessState::Down {
                 self.system.start(server).await?;
             }
-            if state == Process::Paused {
-                self.send(&[server], Signal::Pause).await?;
+            if state == ProcessState::Paused {
+                self.signal_all(&[server], Signal::Pause).await?;
             }
         }
         Ok(())
     }
 
-    fn disk(&self, server: ServerId) -> Result<BadDisk> {
+    fn faulty_disk(&self, server: ServerId) -> Result<FaultyDisk> {
         self.system
-            .bad_disk(server)
+            .faulty_disk(server)
             .with_context(|| format!("cannot inject disk faults into {server}"))
     }
 
-    fn set_disks(&self, servers: &[ServerId]) -> Result<()> {
-        servers
-            .iter()
-            .try_for_each(|id| Ok(disk::set(&self.disk(*id)?, lock(&self.active).disk(*id))?))
+    fn apply_disk_faults(&self, servers: &[ServerId]) -> Result<()> {
+        servers.iter().try_for_each(|id| {
+            Ok(disk::set_fault(&self.faulty_disk(*id)?, lock(&self.active).worst_disk_fault(*id))?)
+        })
     }
 
     /// Records which of `servers` have accessed their disk while a disk fault was active. Call this
     /// before changing a server's disk fault, because the change deletes the marker file that
     /// indicates an access.
-    fn note_disk_accesses(&mut self, servers: &[ServerId]) {
+    fn record_disk_accesses(&mut self, servers: &[ServerId]) {
         for &server in servers {
-            if self.system.bad_disk(server).is_some_and(|it| disk::was_noticed(&it)) {
-                self.disk_accesses
-                    .extend(lock(&self.active).on(server).map(|(number, _)| (number, server)));
+            if self.system.faulty_disk(server).is_some_and(|it| disk::was_fault_triggered(&it)) {
+                self.disk_accesses.extend(
+                    lock(&self.active).affecting(server).map(|(number, _)| (number, server)),
+                );
             }
         }
     }
 
     /// Simulates a power failure or a bit flip in the files of stopped servers.
-    fn damage(&mut self, fault: &Fault, injected: &mut Injected) -> Result<()> {
+    fn corrupt_files(&mut self, fault: &Fault, injected: &mut InjectedFault) -> Result<()> {
         let partition = fault.whom.iter().find_map(|whom| match whom {
             FaultTarget::Leader(partition) | FaultTarget::Follower(partition) => Some(*partition),
             _ => None,
         });
         let partition = format!("{}-{}", self.targets.topic, partition.unwrap_or(0));
         for server in &injected.servers {
-            let disk = self.disk(*server)?;
+            let disk = self.faulty_disk(*server)?;
             let damaged = match fault.act {
-                Act::Flip => disk::flip_bit(&disk, &partition, &mut self.random)?,
-                _ => disk::lose_unsynced(&disk)?
+                FaultKind::Flip => disk::flip_bit(&disk, &partition, &mut self.random)?,
+                _ => disk::discard_unsynced_data(&disk)?
                     .map(|lost| format!("discarded {}", plural(lost, "unflushed byte"))),
             };
             match damaged {
@@ -553,43 +577,43 @@ impl<'a> Injector<'a> {
 
 /// Signals a server. Ignores a failure if the server is not running, because another fault may have
 /// stopped it.
-async fn send(system: &dyn System, server: ServerId, signal: Signal) -> Result<()> {
+async fn signal_if_running(system: &dyn System, server: ServerId, signal: Signal) -> Result<()> {
     let sent = system.signal(server, signal).await;
     let runs = system.servers()?.iter().any(|(id, pid)| *id == server && pid.is_some());
     if runs { sent } else { Ok(()) }
 }
 
 /// A description of a completed fault, and the reason if its effect was not confirmed.
-type Completed = (String, Option<String>);
+type OperationOutcome = (String, Option<String>);
 
 /// Runs a rolling restart, a broker replacement or a mode switch to completion.
-async fn go_through(
+async fn run_cluster_operation(
     system: &dyn System,
-    act: Act,
+    act: FaultKind,
     servers: &[ServerId],
     endpoints: &Endpoints,
     active: &Mutex<ActiveFaults>,
-) -> Result<Completed> {
+) -> Result<OperationOutcome> {
     // This closure waits until no other fault keeps `server` paused or stopped. Restarting the
     // server any sooner would end that fault early.
     let released = |server: ServerId| async move {
-        while lock(active).process(server) != Process::Running {
+        while lock(active).process_state(server) != ProcessState::Running {
             tokio::time::sleep(PAUSE).await;
         }
     };
     let mut unconfirmed = None;
     match act {
-        Act::Switch => {
+        FaultKind::Switch => {
             let mode = system.switch_mode(SWITCH_TIMEOUT).await?;
             return Ok((format!("the cluster is in {mode} mode"), None));
         }
-        Act::Replace => {
+        FaultKind::Replace => {
             for server in servers {
                 released(*server).await;
-                system.replace(*server).await?;
-                unconfirmed = unconfirmed.or(endpoints.exit_of(*server).await);
+                system.replace_broker(*server).await?;
+                unconfirmed = unconfirmed.or(endpoints.confirm_exit(*server).await);
             }
-            return Ok((format!("{} replaced", names(servers)), unconfirmed));
+            return Ok((format!("{} replaced", join_server_names(servers)), unconfirmed));
         }
         _ => {}
     }
@@ -598,14 +622,14 @@ async fn go_through(
     for server in servers.iter().rev() {
         released(*server).await;
         let connections = endpoints.connect(&[*server]).await;
-        send(system, *server, Signal::Stop).await?;
-        unconfirmed = unconfirmed.or(endpoints.exit_of(*server).await);
+        signal_if_running(system, *server, Signal::Stop).await?;
+        unconfirmed = unconfirmed.or(endpoints.confirm_exit(*server).await);
         released(*server).await;
         system.start(*server).await?;
         unconfirmed = unconfirmed.or(connections.check(false).await);
         wait_until_healthy(system, RESTART_TIMEOUT).await?;
     }
-    Ok((format!("{} restored", names(servers)), unconfirmed))
+    Ok((format!("{} restored", join_server_names(servers)), unconfirmed))
 }
 
 /// Waits until all servers are running and all replicas are in sync. The error reports what is
@@ -627,7 +651,7 @@ pub(super) async fn wait_until_healthy(system: &dyn System, limit: Duration) -> 
 }
 
 /// Whether a later fault targets any of the servers that `faults[0]` targets.
-fn is_hit_again(faults: &[Injected]) -> bool {
+fn is_targeted_again(faults: &[InjectedFault]) -> bool {
     let Some((first, later)) = faults.split_first() else { return false };
     later.iter().flat_map(|it| &it.servers).any(|id| first.servers.contains(id))
 }

@@ -13,7 +13,7 @@ pub struct Invocation {
     pub beside: Vec<String>,
     /// The arguments of `janus lab run` that have no field of their own in this struct.
     pub options: Vec<String>,
-    /// The `--only` argument: the number of the single repetition of the experiment to run.
+    /// The `--only` argument: the number of the single repeat to run.
     pub only: Option<u32>,
     /// The command line of the user's application, given after `--`.
     #[serde(default)]
@@ -21,8 +21,8 @@ pub struct Invocation {
 }
 
 impl Invocation {
-    /// The command, quoted for a POSIX shell.
-    pub fn line(&self) -> String {
+    /// Quoted for a POSIX shell.
+    pub fn command_line(&self) -> String {
         let (beside, only) = (self.beside.join(","), self.only.map(|it| it.to_string()));
         let mut words = vec!["janus", "lab", "run", &self.experiment, "--mode", &self.mode];
         if !beside.is_empty() {
@@ -32,12 +32,12 @@ impl Invocation {
         words.extend(only.iter().flat_map(|only| ["--only", only.as_str()]));
         words.extend(self.application.first().map(|_| "--"));
         words.extend(self.application.iter().map(String::as_str));
-        words.into_iter().map(quote).collect::<Vec<_>>().join(" ")
+        words.into_iter().map(shell_quote).collect::<Vec<_>>().join(" ")
     }
 
-    /// The command that reruns a single repetition of the experiment. `mode` is the metadata mode
-    /// (raft or ZooKeeper) if the repetition ran on Janus.
-    pub fn of_repeat(&self, repeat: u32, mode: Option<&str>) -> Self {
+    /// The command that reruns a single repeat. `mode` is the metadata mode (raft or ZooKeeper) if
+    /// the repeat ran on Janus.
+    pub fn for_repeat(&self, repeat: u32, mode: Option<&str>) -> Self {
         let same = Self { only: Some(repeat), ..self.clone() };
         match mode {
             Some(mode) => Self { mode: mode.to_owned(), beside: Vec::new(), ..same },
@@ -46,7 +46,7 @@ impl Invocation {
     }
 }
 
-fn quote(word: &str) -> String {
+fn shell_quote(word: &str) -> String {
     // Bypass `shlex` for plain words: it quotes `=` and `,`, which a shell does not interpret in an
     // argument.
     let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_./=,".contains(it);
@@ -70,7 +70,7 @@ mod tests {
             options: vec!["--set".into(), "load.acks=1".into()],
             ..Invocation::default()
         };
-        let words = shlex::split(&invocation.of_repeat(2, None).line()).unwrap();
+        let words = shlex::split(&invocation.for_repeat(2, None).command_line()).unwrap();
         let beside = "/my clusters/a.toml,kafka-4.3";
         let rest = ["--mode", "none", "--beside", beside, "--set", "load.acks=1", "--only", "2"];
         assert!(words[3] == invocation.experiment && words[4..] == rest, "{words:?}");

@@ -6,7 +6,7 @@ use std::ops::Range;
 use application::Latency;
 use serde::{Deserialize, Serialize};
 
-use super::measures::ms;
+use super::measures::us_to_ms;
 use crate::experiment::Topology;
 use crate::system::System;
 
@@ -36,7 +36,7 @@ pub struct RoundTrip {
 
 /// Computes the latency percentiles of the operations that started within `window_us`. Each
 /// operation is given as its start and end time.
-pub(super) fn during(
+pub(super) fn percentiles_in_window(
     window_us: &Range<u64>,
     operations: impl Iterator<Item = (u64, u64)>,
 ) -> Option<Latency> {
@@ -52,8 +52,8 @@ pub(super) fn round_trips(system: &dyn System, topology: &Topology) -> Vec<Round
         let configured = topology.latency(here, there) + topology.latency(there, here);
         Some(RoundTrip {
             between: [one, other].map(ToString::to_string),
-            configured_ms: ms(configured.as_micros() as u64),
-            measured_ms: ms(system.network()?.round_trip(one, other)?.as_micros() as u64),
+            configured_ms: us_to_ms(configured.as_micros() as u64),
+            measured_ms: us_to_ms(system.network()?.round_trip(one, other)?.as_micros() as u64),
         })
     });
     measured.collect()

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::cycle::{Acks, CloseUp, Partition, Timeline};
-use crate::gap::{PhaseGap, Silence};
+use super::cycle::{AcksAroundFault, PartitionAcks, PartitionGap, Timeline};
+use crate::gap::{Gap, PhaseGap};
 use crate::load::Acknowledgement;
 
 /// The approximate number of time buckets in a timeline.
@@ -15,19 +15,19 @@ const PARTITIONS_SHOWN: usize = 20;
 const MARGIN_MS: f64 = 20.0;
 
 /// The longest stall of any partition in the last measurement phase.
-pub(super) fn longest(gaps: &[PhaseGap]) -> Option<Silence> {
+pub(super) fn longest_gap(gaps: &[PhaseGap]) -> Option<Gap> {
     let silences = gaps.last()?.silences.iter().flatten();
-    silences.copied().max_by_key(Silence::length_us)
+    silences.copied().max_by_key(Gap::length_us)
 }
 
 /// Returns the longest outage, with its partition index, among the partitions in `led`, whose
 /// leader was targeted by the fault. Falls back to all partitions if none of those stalled. The
 /// partitions in `led` are preferred because, on a busy machine, others may stall for unrelated
 /// reasons.
-pub(super) fn longest_led(
-    outages: &[Option<Silence>],
+pub(super) fn longest_gap_of_targeted_leaders(
+    outages: &[Option<Gap>],
     led: &BTreeSet<i32>,
-) -> Option<(i32, Silence)> {
+) -> Option<(i32, Gap)> {
     let longest = |all: bool| {
         let those = (0..).zip(outages).filter(|(partition, _)| all || led.contains(partition));
         those.filter_map(|(index, it)| Some((index, (*it)?))).max_by_key(|(_, it)| it.length_us())
@@ -36,12 +36,12 @@ pub(super) fn longest_led(
 }
 
 /// Each partition's longest stall in the last measurement phase.
-pub(super) fn partitions(gaps: &[PhaseGap], led: &BTreeSet<i32>) -> Vec<Partition> {
+pub(super) fn partition_gaps(gaps: &[PhaseGap], led: &BTreeSet<i32>) -> Vec<PartitionGap> {
     let silences = gaps.last().into_iter().flat_map(|phase| phase.silences.iter().enumerate());
-    let partition = |(id, silence): (usize, &Option<Silence>)| Partition {
+    let partition = |(id, gap): (usize, &Option<Gap>)| PartitionGap {
         id: id as i32,
         led: led.contains(&(id as i32)),
-        gap_ms: silence.map_or(0.0, |silence| ms(silence.length_us())),
+        gap_ms: gap.map_or(0.0, |gap| us_to_ms(gap.length_us())),
     };
     silences.map(partition).collect()
 }
@@ -82,26 +82,26 @@ pub(super) fn timeline(acks: &[Acknowledgement], fault_us: u64) -> Timeline {
             .iter()
             .map(|count| (f64::from(*count) / step_s).round() as u32)
             .collect(),
-        latency_max_ms: waited.iter().map(|us| us.map(ms)).collect(),
+        latency_max_ms: waited.iter().map(|us| us.map(us_to_ms)).collect(),
     }
 }
 
 /// Collects acknowledgement times for a chart, from shortly before the fault until shortly after
 /// the write stall.
-pub(super) fn close_up(
+pub(super) fn acks_around_fault(
     acks: &[Acknowledgement],
     fault_us: u64,
-    partitions: &[Partition],
+    partitions: &[PartitionGap],
     gap_end_us: u64,
-) -> CloseUp {
-    let gap_ms = ms(gap_end_us.saturating_sub(fault_us));
+) -> AcksAroundFault {
+    let gap_ms = us_to_ms(gap_end_us.saturating_sub(fault_us));
     let (from_ms, to_ms) = (-(gap_ms * 0.3).max(MARGIN_MS), gap_ms * 1.4 + MARGIN_MS);
-    let mut shown: Vec<&Partition> = partitions.iter().collect();
+    let mut shown: Vec<&PartitionGap> = partitions.iter().collect();
     shown.sort_by(|one, other| other.gap_ms.total_cmp(&one.gap_ms));
     shown.truncate(PARTITIONS_SHOWN);
-    let mut rows: BTreeMap<i32, Acks> = shown
+    let mut rows: BTreeMap<i32, PartitionAcks> = shown
         .into_iter()
-        .map(|it| (it.id, Acks { id: it.id, led: it.led, acks_ms: Vec::new() }))
+        .map(|it| (it.id, PartitionAcks { id: it.id, led: it.led, acks_ms: Vec::new() }))
         .collect();
     for ack in acks {
         let at_ms = round((ack.at_us as f64 - fault_us as f64) / 1000.0);
@@ -113,13 +113,13 @@ pub(super) fn close_up(
             row.acks_ms.push(at_ms);
         }
     }
-    let mut partitions: Vec<Acks> = rows.into_values().collect();
+    let mut partitions: Vec<PartitionAcks> = rows.into_values().collect();
     partitions.sort_by_key(|row| (!row.led, row.id));
-    CloseUp { from_ms: round(from_ms), to_ms: round(to_ms), partitions }
+    AcksAroundFault { from_ms: round(from_ms), to_ms: round(to_ms), partitions }
 }
 
-/// Converts microseconds to milliseconds with one decimal.
-pub(super) fn ms(us: u64) -> f64 {
+/// Rounds to one decimal.
+pub(super) fn us_to_ms(us: u64) -> f64 {
     round(us as f64 / 1000.0)
 }
 
@@ -132,18 +132,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_gap_of_a_bystander_does_not_hide_that_of_the_fault() {
-        let silence = |to_us| Some(Silence { from_us: 0, to_us });
-        let outages = [silence(7000), silence(9000), None];
-        let longest_of = |led: &[i32]| longest_led(&outages, &led.iter().copied().collect());
+    fn a_targeted_partitions_gap_is_preferred_over_a_longer_unrelated_gap() {
+        let gap = |to_us| Some(Gap { from_us: 0, to_us });
+        let outages = [gap(7000), gap(9000), None];
+        let longest_of =
+            |led: &[i32]| longest_gap_of_targeted_leaders(&outages, &led.iter().copied().collect());
         assert_eq!(
             (longest_of(&[0, 2]), longest_of(&[])),
-            (Some(0).zip(silence(7000)), Some(1).zip(silence(9000)))
+            (Some(0).zip(gap(7000)), Some(1).zip(gap(9000)))
         );
     }
 
     #[test]
-    fn the_wait_counts_where_a_record_was_due() {
+    fn latency_is_bucketed_by_scheduled_send_time() {
         let ack = |due_ms: u64, at_ms: u64| Acknowledgement {
             value: 0,
             partition: 0,

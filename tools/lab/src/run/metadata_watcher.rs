@@ -24,9 +24,9 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// The assumed maximum delay until polling observes a leader change.
 const NOTICE_US: u64 = 2_000_000;
 
-/// A fault injected into one broker, used to tell expected failovers from false ones.
+/// Used to tell expected failovers from false ones.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Hit {
+pub(super) struct BrokerFault {
     pub broker: i32,
     pub at_us: u64,
     pub until_us: u64,
@@ -36,7 +36,7 @@ pub(super) struct Hit {
 
 /// The leaders, leader epochs and committed offsets that the brokers have reported so far.
 #[derive(Debug, Default)]
-pub(super) struct Said {
+pub(super) struct ReportedMetadata {
     /// Maps a partition and leader epoch to the leader and the time it was first observed.
     pub leaders: BTreeMap<(i32, i32), (i32, u64)>,
     /// The partitions and leader epochs for which two different leaders were reported.
@@ -53,8 +53,8 @@ pub(super) struct Said {
     pub first_regression: Option<String>,
 }
 
-impl Said {
-    fn leads(&mut self, partition: i32, epoch: i32, leader: i32, at_us: u64) {
+impl ReportedMetadata {
+    fn record_leader(&mut self, partition: i32, epoch: i32, leader: i32, at_us: u64) {
         let (known, _) = *self.leaders.entry((partition, epoch)).or_insert((leader, at_us));
         if known != leader {
             self.two_leaders.insert((partition, epoch));
@@ -64,7 +64,7 @@ impl Said {
         }
     }
 
-    fn committed(&mut self, partition: i32, offset: i64, coordinator: i32) {
+    fn record_committed_offset(&mut self, partition: i32, offset: i64, coordinator: i32) {
         let highest = self.committed.entry(partition).or_insert(offset);
         if offset < *highest {
             self.committed_back += 1;
@@ -77,15 +77,14 @@ impl Said {
         *highest = (*highest).max(offset);
     }
 
-    /// Whether the coordinator reported any committed offset.
-    pub(super) fn saw_offsets(&self) -> bool {
+    pub(super) fn has_committed_offsets(&self) -> bool {
         !self.committed.is_empty()
     }
 
     /// Counts the false failovers: cases in which a broker that had not failed lost leadership.
     /// Losing several partitions at the same time counts as one failover. Returns `None` if no
     /// broker reports leader epochs.
-    pub(super) fn false_failovers(&self, hits: &[Hit]) -> Option<u64> {
+    pub(super) fn false_failovers(&self, hits: &[BrokerFault]) -> Option<u64> {
         let mut failovers = BTreeSet::new();
         for (((partition, _), (old, _)), ((next_partition, _), (new, at_us))) in
             self.leaders.iter().zip(self.leaders.iter().skip(1))
@@ -116,45 +115,45 @@ impl Said {
 /// Polls the brokers until it is dropped.
 #[derive(Debug)]
 pub(super) struct MetadataWatcher {
-    said: Arc<Mutex<Said>>,
-    _asking: JoinSet<()>,
+    reported: Arc<Mutex<ReportedMetadata>>,
+    _tasks: JoinSet<()>,
 }
 
 impl MetadataWatcher {
     pub(super) fn begin(bootstrap: &Bootstrap, topic: &str, group: &str, clock: RunClock) -> Self {
-        let said = Arc::<Mutex<Said>>::default();
-        let mut asking = JoinSet::new();
+        let reported = Arc::<Mutex<ReportedMetadata>>::default();
+        let mut tasks = JoinSet::new();
         for broker in bootstrap.split(',') {
-            let (broker, topic) = (bootstrap.at(broker.trim()), topic.to_owned());
-            let said = said.clone();
-            asking.spawn(async move {
+            let (broker, topic) = (bootstrap.with_servers(broker.trim()), topic.to_owned());
+            let reported = reported.clone();
+            tasks.spawn(async move {
                 loop {
                     // Ignore errors: if the broker is down or hangs, the next poll retries.
-                    let _ = ask_for_leaders(&broker, &topic, clock, &said).await;
+                    let _ = poll_leaders(&broker, &topic, clock, &reported).await;
                     tokio::time::sleep(LEADERS_INTERVAL).await;
                 }
             });
         }
-        let (bootstrap, group, noted) = (bootstrap.clone(), group.to_owned(), said.clone());
-        asking.spawn(async move {
+        let (bootstrap, group, noted) = (bootstrap.clone(), group.to_owned(), reported.clone());
+        tasks.spawn(async move {
             loop {
-                let _ = ask_for_offsets(&bootstrap, &group, &noted).await;
+                let _ = poll_committed_offsets(&bootstrap, &group, &noted).await;
                 tokio::time::sleep(OFFSETS_INTERVAL).await;
             }
         });
-        Self { said, _asking: asking }
+        Self { reported, _tasks: tasks }
     }
 
-    pub(super) fn end(self) -> Said {
-        std::mem::take(&mut *lock(&self.said))
+    pub(super) fn end(self) -> ReportedMetadata {
+        std::mem::take(&mut *lock(&self.reported))
     }
 }
 
-async fn ask_for_leaders(
+async fn poll_leaders(
     broker: &Bootstrap,
     topic: &str,
     clock: RunClock,
-    said: &Mutex<Said>,
+    reported: &Mutex<ReportedMetadata>,
 ) -> anyhow::Result<()> {
     let mut connection = Connection::open(broker, &broker.credentials, TIMEOUT).await?;
     let wanted = MetadataRequestTopic { name: Some(topic.into()), ..Default::default() };
@@ -167,19 +166,19 @@ async fn ask_for_leaders(
             // epoch.
             if partition.leader_id >= 0 && partition.leader_epoch >= 0 {
                 let (number, epoch) = (partition.partition_index, partition.leader_epoch);
-                let mut said = lock(said);
-                said.leads(number, epoch, partition.leader_id, now_us);
-                said.preferred.extend(partition.replica_nodes.first().map(|id| (number, *id)));
+                let mut reported = lock(reported);
+                reported.record_leader(number, epoch, partition.leader_id, now_us);
+                reported.preferred.extend(partition.replica_nodes.first().map(|id| (number, *id)));
             }
         }
         tokio::time::sleep(LEADERS_INTERVAL).await;
     }
 }
 
-async fn ask_for_offsets(
+async fn poll_committed_offsets(
     bootstrap: &Bootstrap,
     group: &str,
-    said: &Mutex<Said>,
+    reported: &Mutex<ReportedMetadata>,
 ) -> anyhow::Result<()> {
     let mut client = Client::connect(bootstrap).await?;
     let wanted =
@@ -193,7 +192,7 @@ async fn ask_for_offsets(
         let Some(group) = group else { return Ok(()) };
         for partition in group.topics.iter().flat_map(|topic| &topic.partitions) {
             if partition.error_code == 0 && partition.committed_offset >= 0 {
-                lock(said).committed(
+                lock(reported).record_committed_offset(
                     partition.partition_index,
                     partition.committed_offset,
                     coordinator,
@@ -210,38 +209,41 @@ mod tests {
 
     #[test]
     fn a_failover_is_false_if_the_broker_had_not_failed() {
-        let mut said = Said::default();
-        assert_eq!(said.false_failovers(&[]), None);
+        let mut reported = ReportedMetadata::default();
+        assert_eq!(reported.false_failovers(&[]), None);
         let second = 1_000_000;
-        let hit = |broker, at: u64, transient| Hit {
+        let hit = |broker, at: u64, transient| BrokerFault {
             broker,
             at_us: at * second,
             until_us: (at + 2) * second,
             transient,
         };
         for partition in [0, 1] {
-            said.preferred.insert(partition, 1);
+            reported.preferred.insert(partition, 1);
             for (epoch, leader, at) in [(0, 1, 0), (1, 2, 11), (2, 3, 21), (3, 1, 300)] {
-                said.leads(partition, epoch, leader, at * second);
+                reported.record_leader(partition, epoch, leader, at * second);
             }
         }
-        assert_eq!(said.false_failovers(&[hit(1, 10, false), hit(2, 20, false)]), Some(0));
-        assert_eq!(said.false_failovers(&[hit(1, 10, true), hit(2, 20, false)]), Some(1));
-        assert_eq!(said.false_failovers(&[]), Some(2));
+        assert_eq!(reported.false_failovers(&[hit(1, 10, false), hit(2, 20, false)]), Some(0));
+        assert_eq!(reported.false_failovers(&[hit(1, 10, true), hit(2, 20, false)]), Some(1));
+        assert_eq!(reported.false_failovers(&[]), Some(2));
     }
 
     #[test]
-    fn contradictions_are_noticed() {
-        let mut said = Said::default();
-        said.leads(0, 1, 1, 10);
-        said.leads(0, 2, 2, 20);
-        said.leads(0, 1, 1, 30);
-        assert!(said.two_leaders.is_empty());
-        said.leads(0, 2, 3, 40);
-        assert_eq!(said.two_leaders, [(0, 2)].into());
-        assert_eq!([5, 15, 50].map(|at| said.leader_at(0, at)), [None, Some((1, 1)), Some((2, 2))]);
-        [3, 5, 4, 5].into_iter().for_each(|offset| said.committed(0, offset, 2));
-        assert_eq!(said.committed_back, 1);
-        assert_eq!(said.first_regression.unwrap(), "partition 0 went from 5 to 4 on broker 2");
+    fn two_leaders_in_one_epoch_and_offset_regressions_are_detected() {
+        let mut reported = ReportedMetadata::default();
+        reported.record_leader(0, 1, 1, 10);
+        reported.record_leader(0, 2, 2, 20);
+        reported.record_leader(0, 1, 1, 30);
+        assert!(reported.two_leaders.is_empty());
+        reported.record_leader(0, 2, 3, 40);
+        assert_eq!(reported.two_leaders, [(0, 2)].into());
+        assert_eq!(
+            [5, 15, 50].map(|at| reported.leader_at(0, at)),
+            [None, Some((1, 1)), Some((2, 2))]
+        );
+        [3, 5, 4, 5].into_iter().for_each(|offset| reported.record_committed_offset(0, offset, 2));
+        assert_eq!(reported.committed_back, 1);
+        assert_eq!(reported.first_regression.unwrap(), "partition 0 went from 5 to 4 on broker 2");
     }
 }

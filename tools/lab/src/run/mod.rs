@@ -48,36 +48,35 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 
 use crate::experiment::{Experiment, Limits};
-use crate::system::{System, cannot};
-use history::Judgement;
+use crate::system::{System, unsupported_reason};
+use history::VerdictKind;
 
-use cycle::Cycle;
-use folder::Marks;
-use repeat::Repeat;
-use topics::Topics;
+use cycle::RepeatResult;
+use folder::LogFilePositions;
+use repeat::RepeatRunner;
+use topics::RunTopics;
 
-pub use conditions::Conditions;
-pub(crate) use conditions::shown_value;
+pub use conditions::TestConditions;
+pub(crate) use conditions::redact_secret;
 pub use elections::Elections;
 pub use explanation::CriticalPath;
-pub use folder::{Folder, RunOptions, read_application_history, read_history};
+pub use folder::{RunDirectory, RunOptions, read_application_history, read_history};
 pub(crate) use folder::{read_experiment, read_json, write_json};
-pub use host::Host;
+pub use host::HostInfo;
 pub use invocation::Invocation;
 pub use latency::{Latencies, RoundTrip};
 pub use replay::Replay;
-pub use setup::{DURABILITY_KEYS, Setup};
+pub use setup::{ClusterSetup, DURABILITY_KEYS};
 
-/// What to run: the experiment, the systems under test, the repetitions and the output directory.
-pub struct Plan {
+pub struct RunPlan {
     pub experiment: Experiment,
     /// The systems under test. Janus's raft and ZooKeeper modes alternate; any other system runs
-    /// all its repetitions in a row.
+    /// all its repeats in a row.
     pub systems: Vec<Arc<dyn System>>,
-    /// The numbers of the experiment's repetitions to run, counted from 1.
+    /// The numbers of the experiment's repeats to run, counted from 1.
     pub repeats: Vec<u32>,
     /// The output directory.
-    pub folder: Folder,
+    pub folder: RunDirectory,
     /// Whether the limits apply only to Janus. Other systems are then measured for comparison.
     pub limits_only_janus: bool,
     /// Whether to run the experiment on the remaining systems if one system does not support it.
@@ -87,7 +86,7 @@ pub struct Plan {
     pub invocation: Invocation,
 }
 
-impl Plan {
+impl RunPlan {
     fn limits_of(&self, system: &dyn System) -> Limits {
         match self.limits_only_janus && system.mode().is_none() {
             true => Limits::default(),
@@ -107,65 +106,59 @@ impl Plan {
             });
             (system.as_ref(), definition)
         });
-        self.folder.register(&definitions.collect::<Vec<_>>())
+        self.folder.register_systems(&definitions.collect::<Vec<_>>())
     }
 }
 
-/// A progress event of a run.
 #[derive(Debug)]
-pub enum Moment<'a> {
-    /// A cluster under test is starting.
-    Starts {
+pub enum ProgressEvent<'a> {
+    ClusterStarting {
         /// The name of the system under test.
         system: String,
     },
-    /// A progress message from the running repetition of the experiment.
-    Told {
+    Message {
         /// The ID of the system under test, such as `raft` or `kafka-4.3`.
         system: &'a str,
-        /// Which repetition of the experiment is running, starting at 1.
+        /// Which repeat is running, starting at 1.
         repeat: u32,
         /// The progress message to show to the user.
         what: &'a str,
     },
-    /// One repetition of the experiment has finished.
-    Ends(&'a Cycle),
-    /// One repetition of an experiment with the user's application has finished.
-    ApplicationEnds(&'a application::ApplicationRun),
+    RepeatFinished(&'a RepeatResult),
+    ApplicationRepeatFinished(&'a application::ApplicationResult),
 }
 
-/// The results of a run.
 #[derive(Debug)]
-pub struct Results {
+pub struct RunResults {
     /// The start time.
     pub began: jiff::ZonedDateTime,
     /// The duration of the run.
     pub took: Duration,
     /// The machine that the experiment ran on.
-    pub host: Host,
-    /// The result of each repetition of the experiment, in execution order.
-    pub cycles: Vec<Cycle>,
+    pub host: HostInfo,
+    /// The result of each repeat, in execution order.
+    pub cycles: Vec<RepeatResult>,
     /// The name of each skipped system, with the reason.
     pub left_out: Vec<(String, String)>,
     /// Whether the run was interrupted.
     pub interrupted: bool,
 }
 
-type Told<'a> = &'a (dyn Fn(Moment<'_>) + Send + Sync);
+type ProgressCallback<'a> = &'a (dyn Fn(ProgressEvent<'_>) + Send + Sync);
 
-/// Runs the repetitions of the experiment that have no saved result, and ends early if the future
-/// `stopped` completes. Stops every process that it started.
+/// Runs the repeats that have no saved result, and ends early if the future `stopped` completes.
+/// Stops every process that it started.
 pub async fn run(
-    plan: &Plan,
-    told: Told<'_>,
+    plan: &RunPlan,
+    on_progress: ProgressCallback<'_>,
     stopped: impl Future<Output = ()>,
-) -> Result<Results> {
+) -> Result<RunResults> {
     let begin = Instant::now();
-    let topics = Topics::new(&plan.experiment);
-    let mut results = Results {
+    let topics = RunTopics::new(&plan.experiment);
+    let mut results = RunResults {
         began: jiff::ZonedDateTime::now(),
         took: Duration::ZERO,
-        host: Host::now(),
+        host: HostInfo::current(),
         cycles: Vec::new(),
         left_out: Vec::new(),
         interrupted: false,
@@ -176,24 +169,31 @@ pub async fn run(
             results.interrupted = true;
             Ok(())
         }
-        ended = all(plan, told, &topics, &mut results) => ended,
+        ended = run_all_repeats(plan, on_progress, &topics, &mut results) => ended,
     };
     for system in &plan.systems {
         // Stop every cluster, even if stopping another one failed.
         ended = ended.and(system.down().await);
         // An existing cluster outlives the run, so delete this run's topics from it.
         let unfinished = plan.repeats.iter().filter(|_| results.interrupted);
-        let names = unfinished.map(|repeat| topics.of_repeat(*repeat)).chain(topics.idle());
+        let names = unfinished
+            .map(|repeat| topics.test_topic_name(*repeat))
+            .chain(topics.idle_topic_names());
         topics::delete(system.as_ref(), names.collect()).await;
     }
     results.took = begin.elapsed();
     ended.map(|()| results)
 }
 
-async fn all(plan: &Plan, told: Told<'_>, topics: &Topics, results: &mut Results) -> Result<()> {
+async fn run_all_repeats(
+    plan: &RunPlan,
+    on_progress: ProgressCallback<'_>,
+    topics: &RunTopics,
+    results: &mut RunResults,
+) -> Result<()> {
     let mut supported = Vec::new();
     for system in &plan.systems {
-        match cannot(system.as_ref(), &plan.experiment) {
+        match unsupported_reason(system.as_ref(), &plan.experiment) {
             Some(reason) => results.left_out.push((system.name(), reason)),
             None => supported.push(system.clone()),
         }
@@ -206,12 +206,12 @@ async fn all(plan: &Plan, told: Told<'_>, topics: &Topics, results: &mut Results
         let (mut running, mut failed_to_start) = (BTreeSet::new(), BTreeSet::new());
         for (turn, repeat) in plan.repeats.iter().enumerate() {
             if turn > 0 {
-                // Reverse the order of the systems on each repetition (A B, B A, ...), so that a
+                // Reverse the order of the systems on each repeat (A B, B A, ...), so that a
                 // gradual slowdown of the host affects them equally.
                 systems.reverse();
             }
             for system in &systems {
-                if let Some(done) = plan.folder.done(&system.id(), *repeat)? {
+                if let Some(done) = plan.folder.load_result(&system.id(), *repeat)? {
                     results.cycles.push(done);
                     continue;
                 }
@@ -219,27 +219,26 @@ async fn all(plan: &Plan, told: Told<'_>, topics: &Topics, results: &mut Results
                     continue;
                 }
                 if running.insert(system.id()) {
-                    told(Moment::Starts { system: system.name() });
+                    on_progress(ProgressEvent::ClusterStarting { system: system.name() });
                     match system.up().await {
                         Ok(()) => {}
                         Err(error) if results.cycles.is_empty() => return Err(error),
                         // Record the error and continue, so that earlier results are still
                         // reported. `--resume` retries this repeat.
                         Err(error) => {
-                            let repeat = repeat_of(plan, system, *repeat, topics);
-                            let mut cycle = repeat::without_result(&repeat, &error);
-                            cycle.infer_unobserved();
-                            told(Moment::Ends(&cycle));
+                            let repeat = repeat_runner(plan, system, *repeat, topics);
+                            let mut cycle = repeat::inconclusive_result(&repeat, &error);
+                            cycle.infer_incomplete_metrics();
+                            on_progress(ProgressEvent::RepeatFinished(&cycle));
                             results.cycles.push(cycle);
                             failed_to_start.insert(system.id());
                             continue;
                         }
                     }
                 }
-                let cycle = one(plan, system, *repeat, topics, told).await?;
-                if cycle.verdict != Judgement::Pass {
-                    // Stop the cluster, so that its state cannot affect the next repetition of the
-                    // experiment.
+                let cycle = run_repeat(plan, system, *repeat, topics, on_progress).await?;
+                if cycle.verdict != VerdictKind::Pass {
+                    // Stop the cluster, so that its state cannot affect the next repeat.
                     system.down().await?;
                     running.remove(&system.id());
                 }
@@ -253,43 +252,45 @@ async fn all(plan: &Plan, told: Told<'_>, topics: &Topics, results: &mut Results
     Ok(())
 }
 
-fn repeat_of<'a>(
-    plan: &'a Plan,
+fn repeat_runner<'a>(
+    plan: &'a RunPlan,
     system: &'a Arc<dyn System>,
     number: u32,
-    topics: &'a Topics,
-) -> Repeat<'a> {
-    let seed = plan.experiment.seed_of(number);
+    topics: &'a RunTopics,
+) -> RepeatRunner<'a> {
+    let seed = plan.experiment.repeat_seed(number);
     let limits = plan.limits_of(system.as_ref());
-    Repeat { system, experiment: &plan.experiment, number, seed, topics, limits }
+    RepeatRunner { system, experiment: &plan.experiment, number, seed, topics, limits }
 }
 
-async fn one(
-    plan: &Plan,
+async fn run_repeat(
+    plan: &RunPlan,
     system: &Arc<dyn System>,
     number: u32,
-    topics: &Topics,
-    told: Told<'_>,
-) -> Result<Cycle> {
-    let marks = Marks::of(system.as_ref());
-    let build = system.mode().map(|_| host::build_of_servers()).transpose()?.unwrap_or_default();
-    let repeat = repeat_of(plan, system, number, topics);
+    topics: &RunTopics,
+    on_progress: ProgressCallback<'_>,
+) -> Result<RepeatResult> {
+    let log_positions = LogFilePositions::of(system.as_ref());
+    let build =
+        system.mode().map(|_| host::server_binaries_digest()).transpose()?.unwrap_or_default();
+    let repeat = repeat_runner(plan, system, number, topics);
     let id = system.id();
-    let say = |what: &str| told(Moment::Told { system: &id, repeat: number, what });
+    let say =
+        |what: &str| on_progress(ProgressEvent::Message { system: &id, repeat: number, what });
     let (mut cycle, history) = match repeat.run(&say).await {
         Ok((cycle, history, events)) => {
-            plan.folder.keep_events(&cycle, &events)?;
+            plan.folder.save_events(&cycle, &events)?;
             (cycle, Some(history))
         }
-        Err(error) => (repeat::without_result(&repeat, &error), None),
+        Err(error) => (repeat::inconclusive_result(&repeat, &error), None),
     };
     cycle.ended_ms = jiff::Timestamp::now().as_millisecond();
     cycle.build = build;
-    cycle.infer_unobserved();
-    plan.folder.keep(&cycle, history.as_ref(), cycle.read_back)?;
-    if cycle.verdict != Judgement::Pass {
-        plan.folder.keep_logs(number, system.as_ref(), &marks)?;
+    cycle.infer_incomplete_metrics();
+    plan.folder.save_result(&cycle, history.as_ref(), cycle.read_back)?;
+    if cycle.verdict != VerdictKind::Pass {
+        plan.folder.save_server_logs(number, system.as_ref(), &log_positions)?;
     }
-    told(Moment::Ends(&cycle));
+    on_progress(ProgressEvent::RepeatFinished(&cycle));
     Ok(cycle)
 }

@@ -6,19 +6,18 @@ use std::time::Duration;
 use application::Proxy;
 use cluster::{LinkFaults, Network, Role, ServerId};
 
-use crate::experiment::{Act, Way};
+use crate::experiment::{Direction, FaultKind};
 
-/// One end of a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Node {
+pub(super) enum LinkEndpoint {
     Server(ServerId),
     Application,
 }
 
 /// A one-way network link, as (sender, receiver).
-type Link = (Node, Node);
+type Link = (LinkEndpoint, LinkEndpoint);
 
-struct Active {
+struct ActiveNetworkFault {
     links: Vec<Link>,
     faults: LinkFaults,
     bytes_before: u64,
@@ -28,10 +27,10 @@ pub(super) struct NetworkFaults<'a> {
     servers: Option<&'a Network<ServerId>>,
     application: Option<&'a Network<i32>>,
     /// The active faults, keyed by fault number.
-    active: BTreeMap<usize, Active>,
+    active: BTreeMap<usize, ActiveNetworkFault>,
 }
 
-impl Node {
+impl LinkEndpoint {
     /// The node's ID in the application proxy's network. `None` for a server that is not a broker.
     fn proxy_id(self) -> Option<i32> {
         match self {
@@ -43,16 +42,20 @@ impl Node {
 
 /// Returns the one-way links between `targets` and `peers` that the network fault `act` affects. A
 /// network partition leaves the links between two targets intact.
-pub(super) fn links(act: Act, targets: &BTreeSet<Node>, peers: &BTreeSet<Node>) -> Vec<Link> {
+pub(super) fn affected_links(
+    act: FaultKind,
+    targets: &BTreeSet<LinkEndpoint>,
+    peers: &BTreeSet<LinkEndpoint>,
+) -> Vec<Link> {
     let (is_cut, way) = match act {
-        Act::Cut(way) => (true, way),
-        _ => (false, Way::Both),
+        FaultKind::Cut(way) => (true, way),
+        _ => (false, Direction::Both),
     };
     let mut links = Vec::new();
     for target in targets {
         for peer in peers.iter().filter(|it| *it != target && !(is_cut && targets.contains(it))) {
-            links.extend((way != Way::In).then_some((*target, *peer)));
-            links.extend((way != Way::Out).then_some((*peer, *target)));
+            links.extend((way != Direction::In).then_some((*target, *peer)));
+            links.extend((way != Direction::Out).then_some((*peer, *target)));
         }
     }
     links
@@ -63,16 +66,18 @@ impl<'a> NetworkFaults<'a> {
         Self { servers, application: proxy.map(Proxy::network), active: BTreeMap::new() }
     }
 
-    pub(super) fn begin(&mut self, number: usize, act: Act, links: &[Link]) {
+    pub(super) fn begin(&mut self, number: usize, act: FaultKind, links: &[Link]) {
         let faults = link_faults(act);
         let bytes_before = self.affected_bytes(links, faults);
-        self.active.insert(number, Active { links: links.to_vec(), faults, bytes_before });
+        self.active
+            .insert(number, ActiveNetworkFault { links: links.to_vec(), faults, bytes_before });
         self.apply(links);
     }
 
     /// Heals network fault `number`. Returns whether it affected any traffic.
     pub(super) fn end(&mut self, number: usize) -> bool {
-        let Some(Active { links, faults, bytes_before }) = self.active.remove(&number) else {
+        let Some(ActiveNetworkFault { links, faults, bytes_before }) = self.active.remove(&number)
+        else {
             return false;
         };
         self.apply(&links);
@@ -82,35 +87,37 @@ impl<'a> NetworkFaults<'a> {
     fn apply(&self, links: &[Link]) {
         for link in links {
             let active = self.active.values().filter(|it| it.links.contains(link));
-            let faults = active.map(|it| it.faults).fold(LinkFaults::default(), worse);
+            let faults =
+                active.map(|it| it.faults).fold(LinkFaults::default(), combine_link_faults);
             match link {
-                (Node::Server(from), Node::Server(to)) => {
-                    self.servers.map(|it| it.set(from, to, faults))
+                (LinkEndpoint::Server(from), LinkEndpoint::Server(to)) => {
+                    self.servers.map(|it| it.set_faults(from, to, faults))
                 }
-                _ => self.of_application(link).map(|(it, from, to)| it.set(&from, &to, faults)),
+                _ => self
+                    .application_link(link)
+                    .map(|(it, from, to)| it.set_faults(&from, &to, faults)),
             };
         }
     }
 
     fn affected_bytes(&self, links: &[Link], faults: LinkFaults) -> u64 {
         let counts = links.iter().filter_map(|link| match link {
-            (Node::Server(from), Node::Server(to)) => {
-                self.servers.map(|it| (it.held(from, to), it.passed(from, to)))
+            (LinkEndpoint::Server(from), LinkEndpoint::Server(to)) => {
+                self.servers.map(|it| (it.held_bytes(from, to), it.delivered_bytes(from, to)))
             }
             _ => self
-                .of_application(link)
-                .map(|(it, from, to)| (it.held(&from, &to), it.passed(&from, &to))),
+                .application_link(link)
+                .map(|(it, from, to)| (it.held_bytes(&from, &to), it.delivered_bytes(&from, &to))),
         });
         counts.map(|(held, passed)| if faults.cut { held } else { passed }).sum()
     }
 
-    fn of_application(&self, (from, to): &Link) -> Option<(&Network<i32>, i32, i32)> {
+    fn application_link(&self, (from, to): &Link) -> Option<(&Network<i32>, i32, i32)> {
         Some((self.application?, from.proxy_id()?, to.proxy_id()?))
     }
 }
 
-/// Combines two faults on the same link.
-fn worse(one: LinkFaults, other: LinkFaults) -> LinkFaults {
+fn combine_link_faults(one: LinkFaults, other: LinkFaults) -> LinkFaults {
     LinkFaults {
         cut: one.cut || other.cut,
         delay: one.delay.max(other.delay),
@@ -119,16 +126,16 @@ fn worse(one: LinkFaults, other: LinkFaults) -> LinkFaults {
     }
 }
 
-fn link_faults(act: Act) -> LinkFaults {
+fn link_faults(act: FaultKind) -> LinkFaults {
     let fair = LinkFaults::default();
     match act {
-        Act::Cut(_) => LinkFaults { cut: true, ..fair },
-        Act::Delay { delay_ms, jitter_ms } => LinkFaults {
+        FaultKind::Cut(_) => LinkFaults { cut: true, ..fair },
+        FaultKind::Delay { delay_ms, jitter_ms } => LinkFaults {
             delay: Duration::from_millis(delay_ms.into()),
             jitter: Duration::from_millis(jitter_ms.into()),
             ..fair
         },
-        Act::Throttle { kb_per_s } => {
+        FaultKind::Throttle { kb_per_s } => {
             LinkFaults { bytes_per_s: Some(kb_per_s.saturating_mul(1000)), ..fair }
         }
         _ => fair,
@@ -140,11 +147,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn faults_that_meet_do_not_undo_each_other() {
-        let cut = link_faults(Act::Cut(Way::Both));
-        let slow = link_faults(Act::Delay { delay_ms: 100, jitter_ms: 0 });
-        let both = worse(cut, slow);
+    fn overlapping_faults_on_a_link_are_combined() {
+        let cut = link_faults(FaultKind::Cut(Direction::Both));
+        let slow = link_faults(FaultKind::Delay { delay_ms: 100, jitter_ms: 0 });
+        let both = combine_link_faults(cut, slow);
         assert!(both.cut && both.delay == Duration::from_millis(100));
-        assert_eq!(worse(LinkFaults::default(), slow), slow);
+        assert_eq!(combine_link_faults(LinkFaults::default(), slow), slow);
     }
 }

@@ -4,21 +4,26 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::cycle::{Judge, RecordPosition};
-use history::{Action, FinalRead, History, Key, Missing, Outcome, Send, Value, Verdict, check};
+use super::cycle::{CheckerSelfTest, RecordPosition};
+use history::{
+    Action, FinalRead, History, Key, MissingRecord, Outcome, Send, Value, Verdict, check,
+};
 
 /// Removes an acknowledged record from all polls in a copy of the history, and verifies that the
 /// checker reports it as lost.
-pub(super) fn prove(
+pub(super) fn run_checker_self_test(
     history: &History,
     verdict: &Verdict,
     final_read: FinalRead,
     chance: u64,
-) -> Judge {
+) -> CheckerSelfTest {
     let log_starts = history.log_starts();
     let retained = |send: &&Send| log_starts[send.key as usize] <= send.offset.unwrap_or(0);
     let present = |send: &&Send| {
-        !verdict.missing.iter().any(|it| it.value == send.value && it.key == history.name(send.key))
+        !verdict
+            .missing
+            .iter()
+            .any(|it| it.value == send.value && it.key == history.partition_name(send.key))
     };
     // Exclude duplicated records as candidates for removal. Removing one would also change the
     // checker's count of duplicates, which the self-test expects to stay the same.
@@ -33,7 +38,7 @@ pub(super) fn prove(
         .filter(present)
         .collect();
     if acknowledged.is_empty() {
-        return Judge::default();
+        return CheckerSelfTest::default();
     }
     let removed = *acknowledged[(chance % acknowledged.len() as u64) as usize];
     let mut copy = history.clone();
@@ -45,7 +50,7 @@ pub(super) fn prove(
         }
     }
     let judged = check(&copy, final_read);
-    let new: Vec<&Missing> =
+    let new: Vec<&MissingRecord> =
         judged.missing.iter().filter(|it| !verdict.missing.contains(it)).collect();
     let exactly = matches!(new.as_slice(), [one] if one.value == removed.value)
         && judged.lost.count == verdict.lost.count + 1;
@@ -61,9 +66,10 @@ pub(super) fn prove(
         let violations = verdict.violations().filter(|(name, _)| !expected.contains(name));
         violations.map(|(_, finding)| finding.count).collect()
     };
-    let place = |key: &str, offset| RecordPosition { partition: partition_of(key), offset };
-    Judge {
-        removed: Some(place(history.name(removed.key), removed.offset)),
+    let place =
+        |key: &str, offset| RecordPosition { partition: parse_partition_index(key), offset };
+    CheckerSelfTest {
+        removed: Some(place(history.partition_name(removed.key), removed.offset)),
         reported: new.iter().map(|missing| place(&missing.key, missing.offset)).collect(),
         noticed: exactly && others(&judged) == others(verdict),
     }
@@ -84,8 +90,8 @@ fn duplicates(history: &History, verdict: &Verdict) -> HashSet<(Key, Value)> {
         .collect()
 }
 
-/// Parses the partition index from a name such as `orders-7`.
-pub(super) fn partition_of(key: &str) -> i32 {
+/// Expects a name such as `orders-7`.
+pub(super) fn parse_partition_index(key: &str) -> i32 {
     key.rsplit('-').next().and_then(|number| number.parse().ok()).unwrap_or(-1)
 }
 
@@ -97,7 +103,7 @@ mod tests {
     #[test]
     fn the_removed_record_is_reported_and_no_other() {
         let mut history = History::new();
-        let key = history.key("orders-3");
+        let key = history.partition_key("orders-3");
         let ok = |process, action| Operation { process, outcome: Outcome::Ok, action };
         for value in 0..50 {
             let send = Send { key, offset: Some(value as i64), value };
@@ -108,7 +114,7 @@ mod tests {
         history.push(ok(9, Action::Poll(vec![poll])));
         let verdict = check(&history, FinalRead::Complete);
         for chance in [0, 17, 49] {
-            let judge = prove(&history, &verdict, FinalRead::Complete, chance);
+            let judge = run_checker_self_test(&history, &verdict, FinalRead::Complete, chance);
             let place = RecordPosition { partition: 3, offset: Some(chance as i64) };
             assert_eq!((judge.removed, judge.reported), (Some(place.clone()), vec![place]));
             assert!(judge.noticed);

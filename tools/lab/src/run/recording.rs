@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use cluster::{Role, ServerId};
-use critical_path::{Recorded, Server};
-use recorder::{Cursor, Entry, Page, ReplicaSample, Scope};
+use critical_path::{RecordedEvent, Server};
+use recorder::{Cursor, Entry, EventPage, ReplicaSample, Scope};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::inject::Injected;
+use super::inject::InjectedFault;
 use crate::publisher::RunClock;
 use crate::system::System;
 
@@ -33,21 +33,21 @@ const SAMPLES_MAX: usize = 4096;
 
 /// The servers' recorded events. Times are in microseconds since the run started.
 #[derive(Debug, Default)]
-pub(super) struct Recording {
+pub(super) struct ServerRecording {
     /// The events of all servers, in chronological order.
-    pub events: Vec<Recorded>,
+    pub events: Vec<RecordedEvent>,
     pub samples: BTreeMap<Server, Vec<(u64, Vec<ReplicaSample>)>>,
     /// Whether some server events were dropped because a buffer was full.
     pub overflowed: bool,
 }
 
-impl Recording {
+impl ServerRecording {
     /// Adds an event for each SIGCONT, which the resumed server cannot record itself.
-    pub(super) fn with_resumptions(mut self, faults: &[Injected]) -> Self {
+    pub(super) fn with_resume_events(mut self, faults: &[InjectedFault]) -> Self {
         let resumed = faults.iter().flat_map(|it| &it.resumed);
         let recording =
             resumed.filter(|(id, _)| matches!(id.role, Role::Broker | Role::Controller));
-        self.events.extend(recording.map(|&(id, at_us)| Recorded {
+        self.events.extend(recording.map(|&(id, at_us)| RecordedEvent {
             at_us,
             server: server_of(id),
             event: recorder::Event::Resumed,
@@ -59,7 +59,7 @@ impl Recording {
 
 /// The events and replica states polled from one server process's in-memory event buffer.
 #[derive(Debug)]
-struct Process {
+struct ProcessRecording {
     /// The earliest and latest possible start of the server process, on the lab's clock. Each poll
     /// of the server narrows the range, so event times can be aligned without wall clocks.
     started_us: (i64, i64),
@@ -69,68 +69,70 @@ struct Process {
 }
 
 /// Polls each server's in-memory event buffer until the collector is ended or dropped.
-pub(super) struct Collector {
+pub(super) struct EventCollector {
     is_ending: Arc<AtomicBool>,
-    task: JoinSet<Recording>,
+    task: JoinSet<ServerRecording>,
 }
 
 #[derive(Clone)]
-struct Reader {
+struct RecorderClient {
     topic: String,
     clock: RunClock,
     is_ending: Arc<AtomicBool>,
 }
 
-impl Collector {
+impl EventCollector {
     pub(super) fn begin(system: &Arc<dyn System>, topic: &str, clock: RunClock) -> Self {
         let (is_ending, mut task) = (Arc::<AtomicBool>::default(), JoinSet::new());
         task.spawn(
-            Reader { topic: topic.into(), clock, is_ending: is_ending.clone() }
-                .read_all(system.clone()),
+            RecorderClient { topic: topic.into(), clock, is_ending: is_ending.clone() }
+                .poll_all_servers(system.clone()),
         );
         Self { is_ending, task }
     }
 
     /// Polls each server a last time and returns all events. `None` if no server responded.
-    pub(super) async fn end(mut self) -> Option<Recording> {
+    pub(super) async fn end(mut self) -> Option<ServerRecording> {
         self.is_ending.store(true, Ordering::Relaxed);
         self.task.join_next().await?.ok().filter(|it| !it.events.is_empty())
     }
 }
 
-impl Reader {
-    async fn read_all(self, system: Arc<dyn System>) -> Recording {
+impl RecorderClient {
+    async fn poll_all_servers(self, system: Arc<dyn System>) -> ServerRecording {
         let (mut known, mut readers) = (BTreeSet::new(), JoinSet::new());
         while !self.is_ending.load(Ordering::Relaxed) {
-            for (id, address) in system.recorders().into_iter().filter(|it| known.insert(it.0)) {
+            for (id, address) in
+                system.flight_recorder_addresses().into_iter().filter(|it| known.insert(it.0))
+            {
                 let reader = self.clone();
-                readers.spawn(async move { (server_of(id), reader.follow(&address).await) });
+                readers.spawn(async move { (server_of(id), reader.poll_server(&address).await) });
             }
             sleep(DISCOVERY_INTERVAL).await;
         }
-        let mut recording = Recording::default();
+        let mut recording = ServerRecording::default();
         for (server, processes) in readers.join_all().await {
-            processes.into_iter().for_each(|it| it.add_to(&mut recording, server));
+            processes.into_iter().for_each(|it| it.merge_into(&mut recording, server));
         }
         recording.events.sort_by_key(|it| it.at_us);
         recording
     }
 
-    async fn follow(&self, address: &str) -> Vec<Process> {
-        let (mut cursor, mut processes) = (Cursor::default(), Vec::<Process>::new());
+    async fn poll_server(&self, address: &str) -> Vec<ProcessRecording> {
+        let (mut cursor, mut processes) = (Cursor::default(), Vec::<ProcessRecording>::new());
         loop {
             let (is_last, sent_us) = (self.is_ending.load(Ordering::Relaxed), self.clock.now_us());
-            if let Ok(Ok(mut page)) = timeout(READ_TIMEOUT, self.read(address, cursor)).await {
+            if let Ok(Ok(mut page)) = timeout(READ_TIMEOUT, self.read_page(address, cursor)).await {
                 // Ignore a buffer overflow on the first read, because the overwritten events were
-                // recorded before this repetition of the experiment began.
+                // recorded before this repeat began.
                 page.overflowed &= !processes.is_empty();
                 page.events
                     .retain(|it| it.event.partition().is_none_or(|it| *it.topic == self.topic));
                 if std::mem::replace(&mut cursor, page.next).process != page.next.process {
-                    processes.push(Process::new());
+                    processes.push(ProcessRecording::new());
                 }
                 if let Some(process) = processes.last_mut() {
-                    process.add(page, sent_us, self.clock.now_us());
+                    process.add_page(page, sent_us, self.clock.now_us());
                 }
             }
             if is_last {
@@ -140,7 +142,11 @@ impl Reader {
         }
     }
 
-    async fn read(&self, address: &str, Cursor { process, after }: Cursor) -> Result<Page> {
+    async fn read_page(
+        &self,
+        address: &str,
+        Cursor { process, after }: Cursor,
+    ) -> Result<EventPage> {
         let mut stream = TcpStream::connect(address).await?;
         let query = format!("process={process}&after={after}&topic={}", self.topic);
         stream.write_all(format!("GET /recorder?{query} HTTP/1.1\r\n\r\n").as_bytes()).await?;
@@ -151,7 +157,7 @@ impl Reader {
     }
 }
 
-impl Process {
+impl ProcessRecording {
     fn new() -> Self {
         Self {
             started_us: (i64::MIN, i64::MAX),
@@ -161,7 +167,7 @@ impl Process {
         }
     }
 
-    fn add(&mut self, page: Page, sent_us: u64, received_us: u64) {
+    fn add_page(&mut self, page: EventPage, sent_us: u64, received_us: u64) {
         let [earliest, latest] = [sent_us, received_us].map(|it| it as i64 - page.uptime_us as i64);
         self.started_us = (self.started_us.0.max(earliest), self.started_us.1.min(latest));
         self.overflowed |= page.overflowed;
@@ -179,12 +185,12 @@ impl Process {
         self.samples.push((page.uptime_us, page.replicas));
     }
 
-    fn add_to(self, recording: &mut Recording, server: Server) {
+    fn merge_into(self, recording: &mut ServerRecording, server: Server) {
         let started_us = self.started_us.0.midpoint(self.started_us.1);
         let convert = |uptime_us: u64| uptime_us.checked_add_signed(started_us);
         let events = self.entries.into_iter();
         recording.events.extend(events.filter_map(|it| {
-            Some(Recorded { at_us: convert(it.uptime_us)?, server, event: it.event })
+            Some(RecordedEvent { at_us: convert(it.uptime_us)?, server, event: it.event })
         }));
         let samples =
             self.samples.into_iter().filter_map(|(at_us, it)| Some((convert(at_us)?, it)));
@@ -208,17 +214,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_quickest_read_places_the_events_whatever_the_wall_clock_says() {
-        let mut process = Process::new();
+    fn event_times_are_aligned_by_the_fastest_poll_not_by_the_wall_clock() {
+        let mut process = ProcessRecording::new();
         let entry = |uptime_us| Entry { sequence: 1, uptime_us, unix_us: 0, event: Event::Started };
-        process.add(
-            Page { uptime_us: 9000, events: vec![entry(10), entry(8500)], ..Page::default() },
+        process.add_page(
+            EventPage {
+                uptime_us: 9000,
+                events: vec![entry(10), entry(8500)],
+                ..EventPage::default()
+            },
             900,
             50_000,
         );
-        process.add(Page { uptime_us: 68_000, ..Page::default() }, 59_950, 60_050);
-        let mut recording = Recording::default();
-        process.add_to(&mut recording, Server::Broker(1));
+        process.add_page(EventPage { uptime_us: 68_000, ..EventPage::default() }, 59_950, 60_050);
+        let mut recording = ServerRecording::default();
+        process.merge_into(&mut recording, Server::Broker(1));
         assert_eq!(Vec::from_iter(recording.events.iter().map(|it| it.at_us)), [500]);
     }
 }

@@ -1,5 +1,5 @@
-//! Runs one repetition (a "repeat") of an experiment: applies a steady load, injects faults, waits
-//! for recovery, then reads back and verifies all records.
+//! Runs one repeat of an experiment: applies a steady load, injects faults, waits for recovery,
+//! then reads back and verifies all records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -9,34 +9,35 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use client::Client;
 use cluster::{Mode, Role, ServerId};
-use critical_path::{Outage, Recorded};
+use critical_path::{Outage, RecordedEvent};
 use locks::lock;
 use recorder::PartitionId;
 
-use super::admin::{Answers, Requests};
-use super::conditions::Conditions;
-use super::cost::Meter;
+use super::admin::{AdminProbe, AdminProbeResult};
+use super::conditions::TestConditions;
+use super::cost::ResourceMeter;
 use super::cycle::{
-    Anomaly, Broken, Checks, Cost, Cycle, Event, Gaps, Group, Judge, Offending, Unobserved,
+    Anomaly, CheckerSelfTest, ClusterEvent, ClusterResourceUsage, ConsumerGroupStats, FaultSummary,
+    IncompleteMetrics, LongestGaps, LostRecord, RepeatResult, ViolationCounts,
 };
 use super::elections::{ElectionWatcher, Elections};
 use super::explanation::CriticalPath;
-use super::inject::{Injected, Injector, Notice, wait_until_healthy};
+use super::inject::{FaultInjector, InjectedFault, InjectorEvent, wait_until_healthy};
 use super::latency::{self, Latencies};
-use super::metadata_watcher::{Hit, MetadataWatcher, Said};
-use super::recording::{Collector, Recording};
-use super::replay::{Replay, Sources};
-use super::setup::Setup;
-use super::targets::Targets;
-use super::topics::{self, Topics};
-use super::verdict::Weighing;
+use super::metadata_watcher::{BrokerFault, MetadataWatcher, ReportedMetadata};
+use super::recording::{EventCollector, ServerRecording};
+use super::replay::{Replay, ReplayInputs};
+use super::setup::ClusterSetup;
+use super::targets::TargetResolver;
+use super::topics::{self, RunTopics};
+use super::verdict::VerdictInputs;
 use super::{measures, proof, replicas};
-use crate::client::prompt_settings;
-use crate::experiment::{Experiment, Limits, Measure, Profile};
-use crate::gap::Silence;
+use crate::client::fast_failover_settings;
+use crate::experiment::{ClientProfile, Experiment, Limits, MeasuredOperation};
+use crate::gap::Gap;
 use crate::load::{Load, LoadOptions, LoadReport, Retention, settings};
 use crate::system::System;
-use history::{FinalRead, History, Judgement};
+use history::{FinalRead, History, VerdictKind};
 
 /// How long a cluster may take to be healthy before the first fault and after the last one.
 pub(super) const HEALTH_TIMEOUT: Duration = Duration::from_secs(60);
@@ -57,63 +58,61 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// The maximum number of examples kept for each kind of anomaly.
 const EXAMPLES_MAX: usize = 5;
 
-/// The inputs for running one repetition of an experiment on one system under test.
-pub(super) struct Repeat<'a> {
+/// Runs one repeat on one system under test.
+pub(super) struct RepeatRunner<'a> {
     pub system: &'a Arc<dyn System>,
     pub experiment: &'a Experiment,
     pub number: u32,
     pub seed: u64,
-    pub topics: &'a Topics,
+    pub topics: &'a RunTopics,
     /// The upper bounds on stalls and latency that this system must meet.
     pub limits: Limits,
 }
 
-/// What the clients and checkers observed in one repetition of an experiment. It determines whether
-/// the repetition passes.
-struct Evidence {
+/// What the clients and checkers observed in one repeat.
+struct Observations {
     /// The cluster's metadata mode (raft or ZooKeeper) before the first fault.
     mode: Option<Mode>,
     load: LoadReport,
-    faults: Vec<Injected>,
+    faults: Vec<InjectedFault>,
     /// The time until the cluster was healthy again, or why it did not recover.
     complete: Result<Duration>,
-    admin: Answers,
-    said: Said,
-    recording: Option<Recording>,
+    admin: AdminProbeResult,
+    reported: ReportedMetadata,
+    recording: Option<ServerRecording>,
     /// When the measurement of client stalls ended, in microseconds since the run started.
     end_us: u64,
-    cost: Cost,
+    cost: ClusterResourceUsage,
     /// Descriptions of where replicas diverge.
     replicas_differ: Vec<String>,
-    setup: Setup,
-    conditions: Conditions,
+    setup: ClusterSetup,
+    conditions: TestConditions,
     /// For each partition, the stall that the faults caused in the measured client operations, such
     /// as writes. `None` if there was no stall.
-    outages: Vec<Option<Silence>>,
-    unobserved: Unobserved,
+    outages: Vec<Option<Gap>>,
+    unobserved: IncompleteMetrics,
     elections: Elections,
 }
 
-impl Repeat<'_> {
-    /// Runs one repetition of the experiment, and reports progress to `told`. An error means that
-    /// there is nothing to verify: the cluster was unhealthy beforehand, or the fault could not be
-    /// injected.
+impl RepeatRunner<'_> {
+    /// Reports progress to `on_progress`. An error means that there is nothing to verify: the
+    /// cluster was unhealthy beforehand, or the fault could not be injected.
     pub(super) async fn run(
         &self,
-        told: &(dyn Fn(&str) + Sync),
-    ) -> Result<(Cycle, History, Vec<Recorded>)> {
+        on_progress: &(dyn Fn(&str) + Sync),
+    ) -> Result<(RepeatResult, History, Vec<RecordedEvent>)> {
         let system = self.system.as_ref();
         let unhealthy = "the cluster was not healthy before the first fault";
         wait_until_healthy(system, self.health_timeout()).await.context(unhealthy)?;
         if self.experiment.cluster.idle_partitions > 0 {
-            told("preparing the idle partitions");
-            self.topics.prepare_idle(system).await?;
+            on_progress("preparing the idle partitions");
+            self.topics.prepare_idle_topics(system).await?;
             wait_until_healthy(system, self.health_timeout()).await.context(unhealthy)?;
         }
-        let topic = self.topics.of_repeat(self.number);
-        let evidence = self.gather(&topic, told).await;
+        let topic = self.topics.test_topic_name(self.number);
+        let evidence = self.run_workload_with_faults(&topic, on_progress).await;
         let judged = evidence.and_then(|evidence| {
-            told("checking the history");
+            on_progress("checking the history");
             let system = self.system.name();
             let cycle = self
                 .evaluate(&evidence)
@@ -128,20 +127,25 @@ impl Repeat<'_> {
         HEALTH_TIMEOUT + HEALTH_TIMEOUT_PER_PARTITION * self.experiment.cluster.idle_partitions
     }
 
-    /// The cluster's current metadata mode (raft or ZooKeeper). An earlier repetition of the
-    /// experiment may have switched it.
+    /// The cluster's current metadata mode (raft or ZooKeeper). An earlier repeat may have switched
+    /// it.
     fn mode(&self) -> Option<Mode> {
-        let mode = if self.system.needs_ensemble() { Mode::ZooKeeper } else { Mode::Raft };
+        let mode =
+            if self.system.stores_metadata_in_zookeeper() { Mode::ZooKeeper } else { Mode::Raft };
         self.system.mode().map(|_| mode)
     }
 
-    async fn gather(&self, topic: &str, told: &(dyn Fn(&str) + Sync)) -> Result<Evidence> {
+    async fn run_workload_with_faults(
+        &self,
+        topic: &str,
+        on_progress: &(dyn Fn(&str) + Sync),
+    ) -> Result<Observations> {
         let system = self.system.as_ref();
         let mode = self.mode();
-        let options = self.load(topic)?;
-        let conditions = Conditions::of(system, self.experiment, &options);
+        let options = self.load_options(topic)?;
+        let conditions = TestConditions::of(system, self.experiment, &options);
         let mut load = Load::start(options).await?;
-        told("waiting for the consumers");
+        on_progress("waiting for the consumers");
         load.wait_for_consumers().await?;
         let clock = load.clock();
         let keys: Vec<&str> = self
@@ -153,53 +157,60 @@ impl Repeat<'_> {
             .map(String::as_str)
             .chain(Retention::KEYS)
             .collect();
-        let setup = Setup::read(system, topic, &keys).await;
-        let retention = Retention::of(&setup.topic_config);
-        load.permit_deletion(retention);
+        let setup = ClusterSetup::read(system, topic, &keys).await;
+        let retention = Retention::from_topic_config(&setup.topic_config);
+        load.set_retention(retention);
         let elections = ElectionWatcher::begin(self.system, self.experiment).await;
         let bootstrap = system.bootstrap()?;
         let group = settings::group_id(topic);
-        let admin =
-            Requests::begin(bootstrap.clone(), topic.to_owned(), clock, &self.experiment.topology);
+        let admin = AdminProbe::begin(
+            bootstrap.clone(),
+            topic.to_owned(),
+            clock,
+            &self.experiment.topology,
+        );
         let metadata_watcher = MetadataWatcher::begin(&bootstrap, topic, &group, clock);
-        let collector = Collector::begin(self.system, topic, clock);
-        let meter = Meter::begin(self.system);
+        let collector = EventCollector::begin(self.system, topic, clock);
+        let meter = ResourceMeter::begin(self.system);
         let transactional_id = settings::transactional_id(topic, 0);
-        let targets = Targets {
+        let targets = TargetResolver {
             system: self.system,
             topology: &self.experiment.topology,
             topic,
             group: Some(&group),
             transactional_id: Some(&transactional_id),
         };
-        let injector = Injector::new(self.experiment, self.number, targets, None, clock).await?;
-        let (writes, reads, group_reads) = load.gaps();
+        let injector =
+            FaultInjector::new(self.experiment, self.number, targets, None, clock).await?;
+        let (writes, reads, group_reads) = load.gap_trackers();
         let measured = match self.experiment.measure {
-            Measure::Writes => writes,
-            Measure::Reads => reads,
-            Measure::Group => group_reads.context("the workload has no consumer group")?,
-            Measure::Admin => admin.gaps(),
+            MeasuredOperation::Writes => writes,
+            MeasuredOperation::Reads => reads,
+            MeasuredOperation::Group => {
+                group_reads.context("the workload has no consumer group")?
+            }
+            MeasuredOperation::Admin => admin.gap_tracker(),
         };
         let (mut marked, mut pending) = (false, 0);
         let faults = injector.run(|notice| match notice {
-            Notice::Begins { what, transient } => {
+            InjectorEvent::Begins { what, transient } => {
                 if !std::mem::replace(&mut marked, true) {
                     load.mark_fault("fault");
-                    admin.mark();
+                    admin.start_fault_phase();
                 }
                 if !transient {
                     pending += 1;
-                    lock(&measured).open_outage();
+                    lock(&measured).begin_fault_attribution();
                 }
-                told(what);
+                on_progress(what);
             }
-            Notice::Applied => {
+            InjectorEvent::Applied => {
                 pending -= 1;
                 if pending == 0 {
-                    lock(&measured).close_outage(clock.now_us());
+                    lock(&measured).set_fault_applied_at(clock.now_us());
                 }
             }
-            Notice::Ended(what) => told(what),
+            InjectorEvent::Ended(what) => on_progress(what),
         });
         let faults = faults.await?;
         let restored = Instant::now();
@@ -208,40 +219,40 @@ impl Repeat<'_> {
         let complete = wait_until_healthy(system, limit).await.map(|()| restored.elapsed());
         // Check whether the faults destroyed the test topic. Do so only on a healthy cluster,
         // because an unhealthy one may still recover the topic.
-        let is_gone = complete.is_ok() && topics::is_gone(system, topic).await;
+        let is_gone = complete.is_ok() && topics::is_unknown_to_all_brokers(system, topic).await;
         let deadline = Instant::now() + FLOW_TIMEOUT;
         let flows = || {
-            load.all_answered()
+            load.all_partitions_acked()
                 && load.backlog_ms() < FLOWING_MS
-                && admin.answered()
-                && lock(&measured).all_answered()
+                && admin.has_succeeded_in_phase()
+                && lock(&measured).all_partitions_acked()
         };
         while !is_gone && !flows() && Instant::now() < deadline {
             tokio::time::sleep(PAUSE).await;
         }
         tokio::time::sleep(AFTERWARDS).await;
         if is_gone {
-            load.topic_is_gone();
+            load.mark_topic_deleted();
         }
         let end_us = clock.now_us();
-        let outages = lock(&measured).outages(end_us);
-        let mut unobserved = Unobserved::default();
-        let (admin, said, cost) =
+        let outages = lock(&measured).fault_gaps(end_us);
+        let mut unobserved = IncompleteMetrics::default();
+        let (admin, reported, cost) =
             (admin.end().await, metadata_watcher.end(), meter.end(&mut unobserved));
         unobserved.add_if(admin.changes_lost.is_none(), "changes_lost");
-        unobserved.add_if(!said.saw_offsets(), "committed_back");
-        unobserved.add_if(said.leaders.is_empty(), "two_leaders");
-        let recording = collector.end().await.map(|it| it.with_resumptions(&faults));
+        unobserved.add_if(!reported.has_committed_offsets(), "committed_back");
+        unobserved.add_if(reported.leaders.is_empty(), "two_leaders");
+        let recording = collector.end().await.map(|it| it.with_resume_events(&faults));
         unobserved.add_if(recording.as_ref().is_some_and(|it| it.overflowed), "events");
         let elections = elections.end(&faults).await;
-        told("reading back all records");
+        on_progress("reading back all records");
         let mut load = load.stop_and_check().await?;
         if is_gone {
             load.stopped.push(format!("the topic {topic} no longer exists"));
         }
         let range = match retention.may_delete(clock.now_us()) {
-            true => replicas::Range::Retained,
-            false => replicas::Range::Whole,
+            true => replicas::ComparedRange::Retained,
+            false => replicas::ComparedRange::Whole,
         };
         let replicas_differ =
             if is_gone { None } else { self.compare_replicas(topic, range).await };
@@ -250,13 +261,13 @@ impl Repeat<'_> {
         }
         unobserved.add_if(replicas_differ.is_none(), "replicas_differ");
         let replicas_differ = replicas_differ.unwrap_or_default();
-        Ok(Evidence {
+        Ok(Observations {
             mode,
             load,
             faults,
             complete,
             admin,
-            said,
+            reported,
             recording,
             end_us,
             cost,
@@ -269,12 +280,14 @@ impl Repeat<'_> {
         })
     }
 
-    fn load(&self, topic: &str) -> Result<LoadOptions> {
+    fn load_options(&self, topic: &str) -> Result<LoadOptions> {
         let load = &self.experiment.load;
         let setting = |key: &str, value: &str| vec![(key.to_owned(), value.to_owned())];
         let (client, producer, consumer) = match load.profile {
-            Profile::Tuned => (prompt_settings(self.system.session_ms()), Vec::new(), Vec::new()),
-            Profile::Default => {
+            ClientProfile::Tuned => {
+                (fast_failover_settings(self.system.session_ms()), Vec::new(), Vec::new())
+            }
+            ClientProfile::Default => {
                 (Vec::new(), setting("linger.ms", "5"), setting("auto.commit.interval.ms", "5000"))
             }
         };
@@ -296,7 +309,11 @@ impl Repeat<'_> {
     }
 
     /// The partitions whose replicas differ. `None` if they could not be compared.
-    async fn compare_replicas(&self, topic: &str, range: replicas::Range) -> Option<Vec<String>> {
+    async fn compare_replicas(
+        &self,
+        topic: &str,
+        range: replicas::ComparedRange,
+    ) -> Option<Vec<String>> {
         let mut client = Client::connect(&self.system.bootstrap().ok()?).await.ok()?;
         let metadata = client.metadata(Some(&[topic.to_owned()])).await.ok()?;
         let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
@@ -312,29 +329,30 @@ impl Repeat<'_> {
         }
         let topic = topic.to_owned();
         tokio::task::spawn_blocking(move || {
-            replicas::different(&directories, &topic, &holders, range)
+            replicas::find_diverged_replicas(&directories, &topic, &holders, range)
         })
         .await
         .ok()
     }
 
-    fn evaluate(&self, evidence: &Evidence) -> Result<Cycle> {
-        let Evidence { load, faults, complete, admin, said, cost, replicas_differ, .. } = evidence;
+    fn evaluate(&self, evidence: &Observations) -> Result<RepeatResult> {
+        let Observations { load, faults, complete, admin, reported, cost, replicas_differ, .. } =
+            evidence;
         let first = faults.first().context("no fault was injected")?;
         let fault_us = first.at_us;
         let lasting = faults.iter().filter(|fault| !fault.transient);
         let led: BTreeSet<i32> = lasting.flat_map(|fault| fault.led.clone()).collect();
-        let write = measures::longest(&load.write_gaps);
-        let read = measures::longest(&load.read_gaps);
-        let length = |gap: Option<Silence>| gap.map_or(0.0, |gap| measures::ms(gap.length_us()));
-        let gaps = Gaps {
+        let write = measures::longest_gap(&load.write_gaps);
+        let read = measures::longest_gap(&load.read_gaps);
+        let length = |gap: Option<Gap>| gap.map_or(0.0, |gap| measures::us_to_ms(gap.length_us()));
+        let gaps = LongestGaps {
             write_ms: length(write),
             read_ms: length(read),
-            admin_ms: length(admin.silence),
-            complete_ms: complete.as_ref().ok().map(|it| measures::ms(it.as_micros() as u64)),
+            admin_ms: length(admin.gap),
+            complete_ms: complete.as_ref().ok().map(|it| measures::us_to_ms(it.as_micros() as u64)),
         };
         let verdict = &load.verdict;
-        let checks = Checks {
+        let checks = ViolationCounts {
             unknown: verdict.unknown,
             lost: verdict.lost.count,
             duplicated: verdict.duplicated.count,
@@ -342,8 +360,8 @@ impl Repeat<'_> {
             phantom: verdict.phantom.count + verdict.aborted_read.count,
             inconsistent: verdict.inconsistent.count,
             skipped: verdict.skipped.count,
-            committed_back: said.committed_back,
-            two_leaders: said.two_leaders.len() as u64,
+            committed_back: reported.committed_back,
+            two_leaders: reported.two_leaders.len() as u64,
             replicas_differ: replicas_differ.len() as u64,
             changes_lost: admin.changes_lost.unwrap_or(0),
         };
@@ -351,24 +369,24 @@ impl Repeat<'_> {
             true => FinalRead::Complete,
             false => FinalRead::Partial,
         };
-        let judge = proof::prove(&load.history, verdict, final_read, self.seed);
+        let judge = proof::run_checker_self_test(&load.history, verdict, final_read, self.seed);
         let anomalies = anomalies(evidence, &checks);
-        let group = (!load.group_gaps.is_empty()).then(|| Group {
-            gap_ms: length(measures::longest(&load.group_gaps)),
+        let group = (!load.group_gaps.is_empty()).then(|| ConsumerGroupStats {
+            gap_ms: length(measures::longest_gap(&load.group_gaps)),
             rebalances: load.rebalances,
             redelivered: load.redelivered,
         });
         let window_us =
             fault_us..faults.iter().filter_map(|it| it.until_us).max().unwrap_or(u64::MAX);
         let latency = Latencies {
-            write: latency::during(
+            write: latency::percentiles_in_window(
                 &window_us,
                 load.acknowledgements.iter().map(|it| (it.due_us, it.at_us)),
             ),
-            admin: latency::during(&window_us, admin.spans_us.iter().copied()),
+            admin: latency::percentiles_in_window(&window_us, admin.spans_us.iter().copied()),
             links: latency::round_trips(self.system.as_ref(), &self.experiment.topology),
         };
-        let (judgement, reasons) = Weighing {
+        let (verdict_kind, reasons) = VerdictInputs {
             latency: &latency,
             verdict,
             anomalies: &anomalies,
@@ -383,20 +401,22 @@ impl Repeat<'_> {
             remarks: &load.remarks,
             cut_off: load.cut_off,
         }
-        .judge();
-        let partitions = measures::partitions(&load.write_gaps, &led);
-        let outage = measures::longest_led(&evidence.outages, &led);
-        let (critical_path, replay) = self.explain(evidence, outage, fault_us);
+        .decide_verdict();
+        let partitions = measures::partition_gaps(&load.write_gaps, &led);
+        let outage = measures::longest_gap_of_targeted_leaders(&evidence.outages, &led);
+        let (critical_path, replay) =
+            self.build_critical_path_and_replay(evidence, outage, fault_us);
         let outage = outage.map(|(_, it)| it);
-        let before_us =
-            outage.map_or(0, |it| origin_us(faults, it).min(it.to_us).saturating_sub(it.from_us));
+        let before_us = outage
+            .map_or(0, |it| failover_start_us(faults, it).min(it.to_us).saturating_sub(it.from_us));
         // Find when the write stall that the fault caused ended. The report's acknowledgement chart
         // ends shortly after that time, even if a later stall was longer.
-        let writes_resumed = outage.filter(|_| self.experiment.measure == Measure::Writes);
+        let writes_resumed =
+            outage.filter(|_| self.experiment.measure == MeasuredOperation::Writes);
         let writes_resumed_us = writes_resumed.or(write).map_or(fault_us, |it| it.to_us);
         let acks = &load.acknowledgements;
         let seconds = |at_us: u64| (at_us as f64 - fault_us as f64) / 1e6;
-        Ok(Cycle {
+        Ok(RepeatResult {
             system: self.system.id(),
             name: self.system.name(),
             mode: evidence.mode.map(|mode| mode.to_string()),
@@ -404,26 +424,29 @@ impl Repeat<'_> {
             seed: self.seed,
             ended_ms: 0,
             build: String::new(),
-            verdict: judgement,
+            verdict: verdict_kind,
             reasons,
             acknowledged: verdict.acknowledged,
             read_back: load.final_read_complete,
-            offending: offending(load, said, fault_us),
+            offending: lost_records(load, reported, fault_us),
             checks,
-            before_ms: measures::ms(before_us),
-            phases_ms: critical_path.as_ref().map(CriticalPath::summary).unwrap_or_default(),
-            close_up: measures::close_up(acks, fault_us, &partitions, writes_resumed_us),
+            before_ms: measures::us_to_ms(before_us),
+            phases_ms: critical_path
+                .as_ref()
+                .map(CriticalPath::failover_phases)
+                .unwrap_or_default(),
+            close_up: measures::acks_around_fault(acks, fault_us, &partitions, writes_resumed_us),
             partitions,
             timeline: measures::timeline(acks, fault_us),
             gaps,
-            faults: faults.iter().map(|fault| broken(fault, &seconds)).collect(),
+            faults: faults.iter().map(|fault| summarize_fault(fault, &seconds)).collect(),
             judge,
             cost: *cost,
-            events: events(faults, said, &seconds),
+            events: cluster_events(faults, reported, &seconds),
             unobserved: evidence.unobserved.clone(),
             setup: evidence.setup.clone(),
-            outage_ms: outage.map(|it| measures::ms(it.length_us())),
-            false_failovers: said.false_failovers(&hits(faults)),
+            outage_ms: outage.map(|it| measures::us_to_ms(it.length_us())),
+            false_failovers: reported.false_failovers(&broker_faults(faults)),
             group,
             anomalies,
             conditions: Some(evidence.conditions.clone()),
@@ -434,17 +457,18 @@ impl Repeat<'_> {
         })
     }
 
-    fn explain(
+    fn build_critical_path_and_replay(
         &self,
-        evidence: &Evidence,
-        outage: Option<(i32, Silence)>,
+        evidence: &Observations,
+        outage: Option<(i32, Gap)>,
         first_fault_us: u64,
     ) -> (Option<CriticalPath>, Replay) {
-        let Evidence { recording, faults, load, said, end_us, .. } = evidence;
+        let Observations { recording, faults, load, reported, end_us, .. } = evidence;
         let (index, stall) =
-            outage.unwrap_or((0, Silence { from_us: first_fault_us, to_us: first_fault_us }));
-        let (fault_us, Silence { from_us, to_us }) = (origin_us(faults, stall), stall);
-        let partition = PartitionId { topic: self.topics.of_repeat(self.number).into(), index };
+            outage.unwrap_or((0, Gap { from_us: first_fault_us, to_us: first_fault_us }));
+        let (fault_us, Gap { from_us, to_us }) = (failover_start_us(faults, stall), stall);
+        let partition =
+            PartitionId { topic: self.topics.test_topic_name(self.number).into(), index };
         let path = outage.and(recording.as_ref()).map(|it| {
             CriticalPath::find(
                 &it.events,
@@ -452,13 +476,13 @@ impl Repeat<'_> {
                 &partition,
                 Outage { fault_us, from_us, to_us },
             )
-            .with_batching(&evidence.conditions)
+            .with_batching_settings(&evidence.conditions)
         });
-        let leaders = said.leaders.iter().filter(|((it, _), _)| *it == index);
+        let leaders = reported.leaders.iter().filter(|((it, _), _)| *it == index);
         let leaders = leaders.map(|((_, epoch), (leader, at_us))| {
             (*at_us, format!("saw broker {leader} as the leader in epoch {epoch} when the lab polled the metadata"))
         });
-        let sources = Sources {
+        let sources = ReplayInputs {
             recording: recording.as_ref(),
             faults,
             client_events: leaders.chain(load.producer_errors.clone()).collect(),
@@ -467,20 +491,20 @@ impl Repeat<'_> {
             resumed_us: to_us,
             end_us: *end_us,
         };
-        (path, sources.replay())
+        (path, sources.build_replay())
     }
 }
 
 /// Lists each kind of violation found in records, replicas, committed offsets or metadata, with its
 /// count and examples.
-fn anomalies(evidence: &Evidence, checks: &Checks) -> Vec<Anomaly> {
-    let Evidence { load, said, admin, replicas_differ, .. } = evidence;
+fn anomalies(evidence: &Observations, checks: &ViolationCounts) -> Vec<Anomaly> {
+    let Observations { load, reported, admin, replicas_differ, .. } = evidence;
     let of_records =
         load.verdict.violations().map(|(kind, it)| (kind, it.count, it.examples.as_slice()));
     let others = [
         ("replicas_differ", checks.replicas_differ, replicas_differ.as_slice()),
-        ("committed_back", checks.committed_back, said.first_regression.as_slice()),
-        ("two_leaders", checks.two_leaders, said.first_conflict.as_slice()),
+        ("committed_back", checks.committed_back, reported.first_regression.as_slice()),
+        ("two_leaders", checks.two_leaders, reported.first_conflict.as_slice()),
         ("changes_lost", checks.changes_lost, std::slice::from_ref(&admin.evidence)),
     ];
     let found = of_records.chain(others).filter(|(_, count, _)| *count > 0);
@@ -496,7 +520,7 @@ fn anomalies(evidence: &Evidence, checks: &Checks) -> Vec<Anomaly> {
 /// The time from which the failover phases of an outage are measured: the injection time of the
 /// fault nearest to the outage's start. If several faults were scheduled for the same time, the
 /// earliest injection is used.
-fn origin_us(faults: &[Injected], outage: Silence) -> u64 {
+fn failover_start_us(faults: &[InjectedFault], outage: Gap) -> u64 {
     let before = faults.iter().filter(|it| !it.transient && it.at_us <= outage.to_us);
     match before.clone().min_by_key(|it| it.at_us.abs_diff(outage.from_us)) {
         Some(fault) if !fault.gradual => {
@@ -507,19 +531,21 @@ fn origin_us(faults: &[Injected], outage: Silence) -> u64 {
     }
 }
 
-/// The brokers that the faults targeted.
-fn hits(faults: &[Injected]) -> Vec<Hit> {
-    let of = |fault: &Injected| -> Vec<Hit> {
+fn broker_faults(faults: &[InjectedFault]) -> Vec<BrokerFault> {
+    let of = |fault: &InjectedFault| -> Vec<BrokerFault> {
         let brokers = fault.servers.iter().filter(|it| it.role == Role::Broker);
         let (at_us, transient) = (fault.at_us, fault.transient);
         let until_us = fault.until_us.unwrap_or(u64::MAX);
-        brokers.map(|it| Hit { broker: it.id, at_us, until_us, transient }).collect()
+        brokers.map(|it| BrokerFault { broker: it.id, at_us, until_us, transient }).collect()
     };
     faults.iter().flat_map(of).collect()
 }
 
-pub(super) fn broken(fault: &Injected, seconds: &impl Fn(u64) -> f64) -> Broken {
-    Broken {
+pub(super) fn summarize_fault(
+    fault: &InjectedFault,
+    seconds: &impl Fn(u64) -> f64,
+) -> FaultSummary {
+    FaultSummary {
         what: fault.what.clone(),
         servers: fault.servers.clone(),
         at_s: seconds(fault.at_us),
@@ -528,8 +554,7 @@ pub(super) fn broken(fault: &Injected, seconds: &impl Fn(u64) -> f64) -> Broken 
     }
 }
 
-/// Describes the acknowledged records that were lost, for the report.
-fn offending(load: &LoadReport, said: &Said, fault_us: u64) -> Vec<Offending> {
+fn lost_records(load: &LoadReport, reported: &ReportedMetadata, fault_us: u64) -> Vec<LostRecord> {
     let missing = &load.verdict.missing;
     if missing.is_empty() {
         return Vec::new();
@@ -537,17 +562,17 @@ fn offending(load: &LoadReport, said: &Said, fault_us: u64) -> Vec<Offending> {
     let polls = load.history.operations().iter().flat_map(|operation| operation.polls());
     let there: BTreeMap<(&str, i64), u64> = polls
         .flat_map(|poll| {
-            let key = load.history.name(poll.key);
+            let key = load.history.partition_name(poll.key);
             poll.records.iter().map(move |(offset, value)| ((key, *offset), *value))
         })
         .collect();
     let acked: BTreeMap<u64, u64> =
         load.acknowledgements.iter().map(|ack| (ack.value, ack.at_us)).collect();
     let offending = missing.iter().map(|record| {
-        let partition = proof::partition_of(&record.key);
+        let partition = proof::parse_partition_index(&record.key);
         let at_us = acked.get(&record.value).copied();
-        let leader = at_us.and_then(|at_us| said.leader_at(partition, at_us));
-        Offending {
+        let leader = at_us.and_then(|at_us| reported.leader_at(partition, at_us));
+        LostRecord {
             kind: "lost".into(),
             partition,
             offset: record.offset,
@@ -562,9 +587,13 @@ fn offending(load: &LoadReport, said: &Said, fault_us: u64) -> Vec<Offending> {
 }
 
 /// Faults and leader changes, in chronological order.
-fn events(faults: &[Injected], said: &Said, seconds: &impl Fn(u64) -> f64) -> Vec<Event> {
-    let event = |at_us: u64, text: String| Event { at_s: seconds(at_us), text, bad: false };
-    let mut events: Vec<Event> = Vec::new();
+fn cluster_events(
+    faults: &[InjectedFault],
+    reported: &ReportedMetadata,
+    seconds: &impl Fn(u64) -> f64,
+) -> Vec<ClusterEvent> {
+    let event = |at_us: u64, text: String| ClusterEvent { at_s: seconds(at_us), text, bad: false };
+    let mut events: Vec<ClusterEvent> = Vec::new();
     for fault in faults {
         events.push(event(fault.at_us, fault.what.clone()));
         let names: Vec<String> = fault.restored.iter().map(ServerId::to_string).collect();
@@ -573,7 +602,7 @@ fn events(faults: &[Injected], said: &Said, seconds: &impl Fn(u64) -> f64) -> Ve
     }
     let since_us = faults.first().map_or(0, |fault| fault.at_us);
     let mut changes: BTreeMap<(u64, i32), Vec<i32>> = BTreeMap::new();
-    for ((partition, _), (leader, at_us)) in &said.leaders {
+    for ((partition, _), (leader, at_us)) in &reported.leaders {
         if *at_us >= since_us {
             changes.entry((*at_us, *leader)).or_default().push(*partition);
         }
@@ -591,9 +620,11 @@ fn events(faults: &[Injected], said: &Said, seconds: &impl Fn(u64) -> f64) -> Ve
     events
 }
 
-/// The result of a repeat whose outcome is unknown because of `error`.
-pub(super) fn without_result(repeat: &Repeat<'_>, error: &anyhow::Error) -> Cycle {
-    Cycle {
+pub(super) fn inconclusive_result(
+    repeat: &RepeatRunner<'_>,
+    error: &anyhow::Error,
+) -> RepeatResult {
+    RepeatResult {
         system: repeat.system.id(),
         name: repeat.system.name(),
         mode: repeat.system.mode().map(|mode| mode.to_string()),
@@ -601,24 +632,24 @@ pub(super) fn without_result(repeat: &Repeat<'_>, error: &anyhow::Error) -> Cycl
         seed: repeat.seed,
         ended_ms: 0,
         build: String::new(),
-        verdict: Judgement::Unknown,
+        verdict: VerdictKind::Unknown,
         reasons: vec![format!("{error:#}")],
         acknowledged: 0,
         read_back: false,
-        checks: Checks::default(),
-        gaps: Gaps::default(),
+        checks: ViolationCounts::default(),
+        gaps: LongestGaps::default(),
         before_ms: 0.0,
         phases_ms: Default::default(),
         faults: Vec::new(),
         partitions: Vec::new(),
         timeline: Default::default(),
         close_up: Default::default(),
-        judge: Judge::default(),
-        cost: Cost::default(),
+        judge: CheckerSelfTest::default(),
+        cost: ClusterResourceUsage::default(),
         offending: Vec::new(),
         events: Vec::new(),
-        unobserved: Unobserved::default(),
-        setup: Setup::default(),
+        unobserved: IncompleteMetrics::default(),
+        setup: ClusterSetup::default(),
         outage_ms: None,
         false_failovers: None,
         group: None,

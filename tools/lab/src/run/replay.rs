@@ -7,9 +7,9 @@ use critical_path::Server;
 use recorder::{Event, Scope};
 use serde::{Deserialize, Serialize};
 
-use super::inject::Injected;
+use super::inject::InjectedFault;
 use super::measures::round;
-use super::recording::Recording;
+use super::recording::ServerRecording;
 
 /// How long before the first fault the report's timelines start.
 const LEAD_IN_US: u64 = 1_000_000;
@@ -32,7 +32,7 @@ pub struct Replay {
     /// When the outage ended, in milliseconds since the fault.
     pub outage_ms: f64,
     /// The timelines, keyed by a name such as `broker 1` or `client`.
-    pub lanes: BTreeMap<String, Lane>,
+    pub lanes: BTreeMap<String, ServerTimeline>,
     /// Whether the timelines lack some server events, because they were truncated or events were
     /// lost.
     pub is_partial: bool,
@@ -40,7 +40,7 @@ pub struct Replay {
 
 /// The timeline of one server, or of the lab's clients.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Lane {
+pub struct ServerTimeline {
     /// The start, the end and the description of each fault.
     pub faults: Vec<(f64, f64, String)>,
     /// The time and the description of each event.
@@ -53,9 +53,9 @@ pub struct Lane {
 }
 
 /// The data from which the timelines are built. Times are in microseconds since the run started.
-pub(super) struct Sources<'a> {
-    pub recording: Option<&'a Recording>,
-    pub faults: &'a [Injected],
+pub(super) struct ReplayInputs<'a> {
+    pub recording: Option<&'a ServerRecording>,
+    pub faults: &'a [InjectedFault],
     pub client_events: Vec<(u64, String)>,
     pub partition: i32,
     pub fault_us: u64,
@@ -63,12 +63,12 @@ pub(super) struct Sources<'a> {
     pub end_us: u64,
 }
 
-impl Sources<'_> {
-    pub(super) fn replay(&self) -> Replay {
-        let mut lanes: BTreeMap<String, Lane> = BTreeMap::new();
+impl ReplayInputs<'_> {
+    pub(super) fn build_replay(&self) -> Replay {
+        let mut lanes: BTreeMap<String, ServerTimeline> = BTreeMap::new();
         for fault in self.faults {
-            let [from, to] =
-                [fault.at_us, fault.until_us.unwrap_or(self.end_us)].map(|it| self.ms(it));
+            let [from, to] = [fault.at_us, fault.until_us.unwrap_or(self.end_us)]
+                .map(|it| self.ms_since_fault(it));
             for server in &fault.servers {
                 lanes.entry(server.to_string()).or_default().faults.push((
                     from,
@@ -79,42 +79,53 @@ impl Sources<'_> {
         }
         let events = self.client_events.iter().filter(|(at_us, _)| self.start_us() <= *at_us);
         lanes.entry("client".into()).or_default().events =
-            events.map(|(at_us, text)| (self.ms(*at_us), text.clone())).collect();
+            events.map(|(at_us, text)| (self.ms_since_fault(*at_us), text.clone())).collect();
         if let Some(recording) = self.recording {
             for server in recording.samples.keys() {
-                self.fill(lanes.entry(server.to_string()).or_default(), *server, recording);
+                self.fill_timeline(
+                    lanes.entry(server.to_string()).or_default(),
+                    *server,
+                    recording,
+                );
             }
         }
-        let outage_ms = self.ms(self.resumed_us);
+        let outage_ms = self.ms_since_fault(self.resumed_us);
         let mut is_partial = self.recording.is_some_and(|it| it.overflowed);
-        lanes.values_mut().for_each(|it| is_partial |= limit(&mut it.events, outage_ms));
-        let span_ms = (self.ms(self.start_us()), self.ms(self.end_us));
+        lanes
+            .values_mut()
+            .for_each(|it| is_partial |= dedup_and_truncate(&mut it.events, outage_ms));
+        let span_ms = (self.ms_since_fault(self.start_us()), self.ms_since_fault(self.end_us));
         Replay { partition: self.partition, span_ms, outage_ms, lanes, is_partial }
     }
 
-    fn fill(&self, lane: &mut Lane, server: Server, recording: &Recording) {
+    fn fill_timeline(
+        &self,
+        lane: &mut ServerTimeline,
+        server: Server,
+        recording: &ServerRecording,
+    ) {
         let events = recording
             .events
             .iter()
             .filter(|it| (self.start_us()..=self.end_us).contains(&it.at_us));
-        let own = events.clone().filter(|it| it.server == server && self.shows(&it.event));
-        lane.events = own.map(|it| (self.ms(it.at_us), it.event.to_string())).collect();
+        let own = events.clone().filter(|it| it.server == server && self.should_show(&it.event));
+        lane.events = own.map(|it| (self.ms_since_fault(it.at_us), it.event.to_string())).collect();
         let heartbeats =
             events.filter(|it| matches!(it.event, Event::Heartbeat { broker } if Server::Broker(broker) == server));
         lane.heartbeats =
-            self.thin(heartbeats.map(|it| (it.at_us, ()))).map(|(at_ms, ())| at_ms).collect();
+            self.downsample(heartbeats.map(|it| (it.at_us, ()))).map(|(at_ms, ())| at_ms).collect();
         let samples = recording.samples[&server].iter().filter_map(|(at_us, replicas)| {
             Some((*at_us, replicas.iter().find(|it| it.partition == self.partition)?))
         });
         lane.replica = self
-            .thin(samples)
+            .downsample(samples)
             .map(|(at_ms, it)| {
                 (at_ms, it.is_leader, it.leader_epoch, it.log_end_offset, it.high_watermark)
             })
             .collect();
     }
 
-    fn shows(&self, event: &Event) -> bool {
+    fn should_show(&self, event: &Event) -> bool {
         match event {
             Event::VoteRequested { .. } | Event::Voted { .. } => true,
             _ => {
@@ -126,7 +137,10 @@ impl Sources<'_> {
 
     /// Downsamples timestamped items for a timeline. Keeps the last item of each time interval, so
     /// that the last item before a stall is preserved.
-    fn thin<T>(&self, items: impl Iterator<Item = (u64, T)>) -> impl Iterator<Item = (f64, T)> {
+    fn downsample<T>(
+        &self,
+        items: impl Iterator<Item = (u64, T)>,
+    ) -> impl Iterator<Item = (f64, T)> {
         let outage_us = self.resumed_us.saturating_sub(self.fault_us);
         let near = self.fault_us.saturating_sub(outage_us / 5 + 100_000)
             ..self.resumed_us + outage_us / 5 + 100_000;
@@ -140,7 +154,7 @@ impl Sources<'_> {
             while let Some(next) = items.next_if(|it| interval(it.0) == interval(last.0)) {
                 last = next;
             }
-            Some((self.ms(last.0), last.1))
+            Some((self.ms_since_fault(last.0), last.1))
         })
     }
 
@@ -148,13 +162,13 @@ impl Sources<'_> {
         self.faults.first().map_or(self.fault_us, |it| it.at_us).saturating_sub(LEAD_IN_US)
     }
 
-    fn ms(&self, at_us: u64) -> f64 {
+    fn ms_since_fault(&self, at_us: u64) -> f64 {
         round((at_us as f64 - self.fault_us as f64) / 1000.0)
     }
 }
 
 /// Sorts events and drops repetitions. Returns whether it also truncated them to `EVENTS_MAX`.
-fn limit(events: &mut Vec<(f64, String)>, outage_ms: f64) -> bool {
+fn dedup_and_truncate(events: &mut Vec<(f64, String)>, outage_ms: f64) -> bool {
     events.sort_by(|one, other| one.0.total_cmp(&other.0));
     let mut shown: BTreeMap<String, f64> = BTreeMap::new();
     events.retain(|(at_ms, text)| {
@@ -175,8 +189,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_repeat_keeps_the_events_of_its_outage() {
-        let sources = Sources {
+    fn a_truncated_timeline_keeps_the_events_nearest_to_the_outage() {
+        let sources = ReplayInputs {
             recording: None,
             faults: &[],
             client_events: (0..100_000).map(|it| (it * 10_000, it.to_string())).collect(),
@@ -185,12 +199,12 @@ mod tests {
             resumed_us: 5_200_000,
             end_us: 1_000_000_000,
         };
-        let replay = sources.replay();
+        let replay = sources.build_replay();
         let events = &replay.lanes["client"].events;
         assert!(replay.is_partial && events.len() == EVENTS_MAX);
         assert!(events.contains(&(0.0, "500".into())) && events.contains(&(200.0, "520".into())));
         assert!(
-            sources.thin((0..1_000_000).map(|it| (it * 1000, ()))).count() as u64
+            sources.downsample((0..1_000_000).map(|it| (it * 1000, ()))).count() as u64
                 <= 2 * SAMPLES + 4
         );
     }

@@ -16,7 +16,7 @@ const BATCH_PREFIX_BYTES: usize = 12;
 
 /// The offset range in which a partition's replicas must be identical.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Range {
+pub(super) enum ComparedRange {
     Whole,
     /// Compare from the highest log start offset, because each replica applies retention on its
     /// own.
@@ -25,16 +25,16 @@ pub(super) enum Range {
 
 /// The partitions whose replicas differ, and where they diverge. `directories` has each broker's
 /// log directory.
-pub(super) fn different(
+pub(super) fn find_diverged_replicas(
     directories: &BTreeMap<i32, PathBuf>,
     topic: &str,
     replicas: &BTreeMap<i32, Vec<i32>>,
-    range: Range,
+    range: ComparedRange,
 ) -> Vec<String> {
     let deadline = Instant::now() + WAIT_TIMEOUT;
     let start = |folder: &str| {
         let starts = directories.values().filter_map(|it| start_offset(&it.join(folder)));
-        starts.max().filter(|_| range == Range::Retained)
+        starts.max().filter(|_| range == ComparedRange::Retained)
     };
     let differs = |partition: i32, brokers: &[i32]| {
         let folder = format!("{topic}-{partition}");
@@ -53,7 +53,7 @@ pub(super) fn different(
         if left.is_empty() || Instant::now() >= deadline {
             let part = |it: &i32| {
                 let folder = format!("{topic}-{it}");
-                parting(directories, &folder, &replicas[it], start(&folder))
+                describe_divergence(directories, &folder, &replicas[it], start(&folder))
             };
             return left.iter().map(part).collect();
         }
@@ -62,7 +62,7 @@ pub(super) fn different(
 }
 
 /// Describes the offset at which two replicas diverge.
-fn parting(
+fn describe_divergence(
     directories: &BTreeMap<i32, PathBuf>,
     partition: &str,
     brokers: &[i32],
@@ -72,7 +72,7 @@ fn parting(
         let folder = directories.get(broker)?.join(partition);
         let mut bytes = Vec::new();
         for segment in segments(&folder).ok()? {
-            open_from(&segment, from).ok()?.read_to_end(&mut bytes).ok()?;
+            open_segment_at(&segment, from).ok()?.read_to_end(&mut bytes).ok()?;
         }
         Some((*broker, bytes))
     };
@@ -119,7 +119,7 @@ fn start_offset(folder: &Path) -> Option<i64> {
 }
 
 /// Opens a segment file, positioned at the first batch whose base offset is at least `from`.
-fn open_from(segment: &Path, from: Option<i64>) -> io::Result<File> {
+fn open_segment_at(segment: &Path, from: Option<i64>) -> io::Result<File> {
     let mut file = File::open(segment)?;
     let Some(from) = from else { return Ok(file) };
     let (mut base, mut length) = ([0; 8], [0; 4]);
@@ -139,7 +139,7 @@ fn digest(folder: &Path, from: Option<i64>) -> io::Result<(u64, u64)> {
     let (mut length, mut hasher) = (0, DefaultHasher::new());
     let mut buffer = vec![0; 256 << 10];
     for segment in segments(folder)? {
-        let mut file = open_from(&segment, from)?;
+        let mut file = open_segment_at(&segment, from)?;
         loop {
             match file.read(&mut buffer)? {
                 0 => break,
@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_single_byte_makes_a_difference_and_other_segments_do_not() {
+    fn replicas_diverge_on_one_byte_but_not_on_segment_boundaries() {
         let folder = tempfile::tempdir().unwrap();
         let log = |broker: i32, name: &str, bytes: &[u8]| {
             let partition = folder.path().join(broker.to_string()).join("t-0");
@@ -171,17 +171,22 @@ mod tests {
         log(1, "0.log", b"abc");
         log(1, "3.log", b"def");
         log(2, "0.log", b"abcdef");
-        assert!(different(&directories, "t", &replicas, Range::Whole).is_empty());
+        assert!(
+            find_diverged_replicas(&directories, "t", &replicas, ComparedRange::Whole).is_empty()
+        );
         let batch = |offset: i64, text: &[u8]| {
             [&offset.to_be_bytes()[..], &(text.len() as u32).to_be_bytes(), text].concat()
         };
         fs::remove_file(folder.path().join("1/t-0/3.log")).unwrap();
         log(1, "0.log", &[batch(0, b"abc"), batch(5, b"def")].concat());
         log(2, "0.log", &[batch(0, b"abc"), batch(5, b"deg")].concat());
-        let parted = different(&directories, "t", &replicas, Range::Whole);
+        let parted = find_diverged_replicas(&directories, "t", &replicas, ComparedRange::Whole);
         assert_eq!(parted, ["t-0: broker 1 and broker 2 diverge at offset 5"]);
         fs::remove_file(folder.path().join("2/t-0/0.log")).unwrap();
         log(2, "5.log", &batch(5, b"def"));
-        assert!(different(&directories, "t", &replicas, Range::Retained).is_empty());
+        assert!(
+            find_diverged_replicas(&directories, "t", &replicas, ComparedRange::Retained)
+                .is_empty()
+        );
     }
 }

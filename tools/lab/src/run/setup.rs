@@ -13,7 +13,7 @@ pub const DURABILITY_KEYS: [&str; 2] = ["min.insync.replicas", "unclean.leader.e
 
 /// The cluster's size and topic configuration before the first fault. `None` means unknown.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Setup {
+pub struct ClusterSetup {
     pub cluster_id: Option<String>,
     /// The number of brokers that clients can use.
     pub brokers: Option<usize>,
@@ -30,7 +30,7 @@ pub struct Setup {
     pub topic_config: BTreeMap<String, String>,
 }
 
-impl Setup {
+impl ClusterSetup {
     /// Reads the cluster's size and the configuration of `topic`. `keys` are the topic config keys
     /// that the experiment sets.
     pub(super) async fn read(system: &dyn System, topic: &str, keys: &[&str]) -> Self {

@@ -19,7 +19,7 @@ use crate::system::Signal;
 const GRACE: Duration = Duration::from_secs(10);
 
 /// Manages the application's process and its proxy. Dropping it kills the application.
-pub(super) struct Supervisor {
+pub(super) struct ApplicationSupervisor {
     proxy: Proxy,
     recording: Recording,
     command: Vec<String>,
@@ -49,7 +49,7 @@ pub(super) fn spawn(
     Process::spawn(command, &directory.join(log)).with_context(|| format!("cannot start {program}"))
 }
 
-impl Supervisor {
+impl ApplicationSupervisor {
     pub(super) fn start(
         command: Vec<String>,
         proxy: Proxy,

@@ -23,7 +23,7 @@ const TRANSACTION_KEY: i8 = 1;
 
 /// Resolves fault targets, such as `leader 0`, to servers by querying the cluster.
 #[derive(Clone, Copy)]
-pub(super) struct Targets<'a> {
+pub(super) struct TargetResolver<'a> {
     pub system: &'a Arc<dyn System>,
     pub topology: &'a Topology,
     pub topic: &'a str,
@@ -31,17 +31,17 @@ pub(super) struct Targets<'a> {
     pub transactional_id: Option<&'a str>,
 }
 
-impl Targets<'_> {
+impl TargetResolver<'_> {
     /// Resolves fault targets, such as `leader 0`, to servers. Skips targets that exist only during
     /// a switch between ZooKeeper mode and raft mode.
-    pub(super) async fn all(
+    pub(super) async fn resolve_all(
         &self,
         whom: &[FaultTarget],
         random: &mut StdRng,
     ) -> Result<BTreeSet<ServerId>> {
         let mut servers = BTreeSet::new();
-        for whom in whom.iter().filter(|whom| !whom.is_of_a_switch()) {
-            let found = self.look_for(*whom, random).await;
+        for whom in whom.iter().filter(|whom| !whom.requires_mode_switch()) {
+            let found = self.resolve_with_retry(*whom, random).await;
             servers.extend(found.with_context(|| format!("cannot find {whom}"))?);
         }
         Ok(servers)
@@ -49,20 +49,24 @@ impl Targets<'_> {
 
     /// Resolves one fault target to servers. If another fault has just stopped those servers, waits
     /// until others take over the role, such as a new leader.
-    async fn look_for(&self, whom: FaultTarget, random: &mut StdRng) -> Result<Vec<ServerId>> {
+    async fn resolve_with_retry(
+        &self,
+        whom: FaultTarget,
+        random: &mut StdRng,
+    ) -> Result<Vec<ServerId>> {
         let deadline = Instant::now() + FIND_TIMEOUT;
         loop {
-            let found = self.find(whom, random).await;
-            let running = self.running()?;
+            let found = self.resolve(whom, random).await;
+            let running = self.running_servers()?;
             let runs = found.as_ref().is_ok_and(|it| it.iter().any(|id| running.contains(id)));
-            if runs || whom.is_fixed() || Instant::now() >= deadline {
+            if runs || whom.is_independent_of_elections() || Instant::now() >= deadline {
                 return found;
             }
             tokio::time::sleep(PAUSE).await;
         }
     }
 
-    async fn find(&self, whom: FaultTarget, random: &mut StdRng) -> Result<Vec<ServerId>> {
+    async fn resolve(&self, whom: FaultTarget, random: &mut StdRng) -> Result<Vec<ServerId>> {
         let of_role = |role| -> Result<Vec<ServerId>> {
             let servers = self.system.servers()?.into_iter().map(|(id, _)| id);
             Ok(servers.filter(|id| id.role == role).collect())
@@ -98,7 +102,8 @@ impl Targets<'_> {
                 return Ok(all.filter(|it| self.topology.region_of(*it) == Some(&name)).collect());
             }
             FaultTarget::QuorumLeader
-                if self.system.needs_ensemble() && !of_role(Role::ZooKeeper)?.is_empty() =>
+                if self.system.stores_metadata_in_zookeeper()
+                    && !of_role(Role::ZooKeeper)?.is_empty() =>
             {
                 return Ok(vec![self.ensemble_leader().await?]);
             }
@@ -107,13 +112,13 @@ impl Targets<'_> {
             }
             FaultTarget::ZooKeeperLeader => return Ok(vec![self.ensemble_leader().await?]),
             FaultTarget::Leader(partition) => {
-                let (leader, _) = self.replicas(partition).await?;
+                let (leader, _) = self.leader_and_replicas(partition).await?;
                 return Ok(vec![ServerId::broker(leader)]);
             }
             FaultTarget::Majority => {
                 // Target ZooKeeper only if it is still the cluster's metadata store, and otherwise
                 // the controllers.
-                let ensemble = match self.system.needs_ensemble() {
+                let ensemble = match self.system.stores_metadata_in_zookeeper() {
                     true => self.system.ensemble_leader().await?,
                     false => None,
                 };
@@ -126,7 +131,7 @@ impl Targets<'_> {
                 return Ok(all);
             }
             FaultTarget::Follower(partition) => {
-                let (leader, replicas) = self.replicas(partition).await?;
+                let (leader, replicas) = self.leader_and_replicas(partition).await?;
                 (replicas.into_iter().map(ServerId::broker).collect(), ServerId::broker(leader))
             }
             FaultTarget::StandbyController => {
@@ -159,8 +164,7 @@ impl Targets<'_> {
         self.system.ensemble_leader().await?.context("the cluster has no ZooKeeper ensemble")
     }
 
-    /// Leader and replicas of a partition.
-    async fn replicas(&self, partition: i32) -> Result<(i32, Vec<i32>)> {
+    async fn leader_and_replicas(&self, partition: i32) -> Result<(i32, Vec<i32>)> {
         let metadata = self.metadata().await?;
         let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
         let found = partitions.find(|it| it.partition_index == partition);
@@ -171,8 +175,7 @@ impl Targets<'_> {
         Ok((found.leader_id, found.replica_nodes.clone()))
     }
 
-    /// The partitions that `servers` lead.
-    pub(super) async fn led_by(&self, servers: &[ServerId]) -> Result<BTreeSet<i32>> {
+    pub(super) async fn partitions_led_by(&self, servers: &[ServerId]) -> Result<BTreeSet<i32>> {
         let metadata = self.metadata().await?;
         let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
         let led = partitions.filter(|it| servers.contains(&ServerId::broker(it.leader_id)));
@@ -187,8 +190,7 @@ impl Targets<'_> {
         self.client().await?.metadata(Some(&[self.topic.to_owned()])).await
     }
 
-    /// The servers that have a running process.
-    pub(super) fn running(&self) -> Result<BTreeSet<ServerId>> {
+    pub(super) fn running_servers(&self) -> Result<BTreeSet<ServerId>> {
         let servers = self.system.servers()?.into_iter();
         Ok(servers.filter(|(_, pid)| pid.is_some()).map(|(id, _)| id).collect())
     }

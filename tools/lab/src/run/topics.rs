@@ -1,4 +1,4 @@
-//! The topics of an experiment: one test topic per repetition, and idle topics that only raise the
+//! The topics of an experiment: one test topic per repeat, and idle topics that only raise the
 //! cluster's partition count.
 
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::system::System;
 const NAME_LENGTH_MAX: usize = 100;
 /// The partition count of each idle topic, which exists only to make the cluster larger.
 const IDLE_TOPIC_PARTITIONS: u32 = 1000;
-/// How long to wait for the test topic to be deleted at the end of a repetition.
+/// How long to wait for the test topic to be deleted at the end of a repeat.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many times to look up a topic before giving up. A broker that has just started may not have
 /// the topic's metadata yet.
@@ -27,7 +27,7 @@ const LOOKUP_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Names the topics of one run.
 #[derive(Debug)]
-pub(super) struct Topics {
+pub(super) struct RunTopics {
     name: String,
     /// A random run ID, because another run of the same experiment may use the same cluster.
     run: u32,
@@ -35,7 +35,7 @@ pub(super) struct Topics {
     replication_factor: Option<u32>,
 }
 
-impl Topics {
+impl RunTopics {
     pub(super) fn new(experiment: &Experiment) -> Self {
         let legal = |it: char| if it.is_ascii_alphanumeric() || it == '_' { it } else { '-' };
         let name: String = experiment.name.chars().map(legal).take(NAME_LENGTH_MAX).collect();
@@ -47,15 +47,14 @@ impl Topics {
         }
     }
 
-    /// The name of the test topic for one repetition of the experiment.
-    pub(super) fn of_repeat(&self, repeat: u32) -> String {
+    pub(super) fn test_topic_name(&self, repeat: u32) -> String {
         format!("lab-{}-{repeat}-{:08x}", self.name, self.run)
     }
 
     /// The names of the idle topics, which carry no traffic and sort before every test topic. Janus
     /// fails partitions over in name order, so the test topic's outage includes the failover of all
     /// idle partitions.
-    pub(super) fn idle(&self) -> Vec<String> {
+    pub(super) fn idle_topic_names(&self) -> Vec<String> {
         let numbers = 0..self.idle_partitions.div_ceil(IDLE_TOPIC_PARTITIONS);
         numbers.map(|number| format!("lab--idle-{:08x}-{number:04}", self.run)).collect()
     }
@@ -63,9 +62,9 @@ impl Topics {
     /// Creates the idle topics, which only raise the cluster's partition count. For a topic that
     /// already exists, runs a preferred leader election, because a broker that was killed earlier
     /// has lost its leaderships.
-    pub(super) async fn prepare_idle(&self, system: &dyn System) -> Result<()> {
+    pub(super) async fn prepare_idle_topics(&self, system: &dyn System) -> Result<()> {
         let mut left = self.idle_partitions;
-        for name in self.idle() {
+        for name in self.idle_topic_names() {
             let mut client = Client::connect(&system.bootstrap()?).await?;
             let partitions = left.min(IDLE_TOPIC_PARTITIONS);
             left -= partitions;
@@ -86,16 +85,17 @@ impl Topics {
 }
 
 /// Whether every broker keeps reporting that the topic does not exist.
-pub(super) async fn is_gone(system: &dyn System, topic: &str) -> bool {
+pub(super) async fn is_unknown_to_all_brokers(system: &dyn System, topic: &str) -> bool {
     let unknown_to_all = || async {
         let bootstrap = system.bootstrap().ok()?;
         let brokers =
             Client::connect(&bootstrap).await.ok()?.metadata(Some(&[])).await.ok()?.brokers;
         for broker in &brokers {
-            let mut client =
-                Client::connect(&bootstrap.at(format!("{}:{}", broker.host, broker.port)))
-                    .await
-                    .ok()?;
+            let mut client = Client::connect(
+                &bootstrap.with_servers(format!("{}:{}", broker.host, broker.port)),
+            )
+            .await
+            .ok()?;
             let metadata = client.cached_metadata(Some(&[topic.to_owned()])).await.ok()?;
             let error = ErrorCode::from(metadata.topics.first()?.error_code);
             (error == ErrorCode::UnknownTopicOrPartition).then_some(())?;
@@ -133,18 +133,21 @@ pub(super) async fn delete(system: &dyn System, names: Vec<String>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::experiment::BuiltIn;
+    use crate::experiment::BuiltInExperiment;
 
     #[test]
-    fn any_file_name_gives_a_valid_topic_that_sorts_after_the_idle_ones() {
-        let mut experiment = BuiltIn::find("leader-kill").unwrap().experiment();
+    fn any_experiment_name_gives_a_valid_topic_that_sorts_after_the_idle_topics() {
+        let mut experiment = BuiltInExperiment::find("leader-kill").unwrap().experiment();
         experiment.cluster.idle_partitions = 1001;
         for name in ["my test", "\u{65e5}\u{672c}", "--a.b", "", &"x".repeat(250)] {
-            let topics = Topics::new(&Experiment { name: name.into(), ..experiment.clone() });
-            let topic = topics.of_repeat(10_000);
+            let topics = RunTopics::new(&Experiment { name: name.into(), ..experiment.clone() });
+            let topic = topics.test_topic_name(10_000);
             let legal = |it: char| it.is_ascii_alphanumeric() || "_-".contains(it);
             assert!(topic.len() < 200 && topic.chars().all(legal), "{topic}");
-            assert!(topics.idle().len() == 2 && topics.idle()[1] < topic, "{topic}");
+            assert!(
+                topics.idle_topic_names().len() == 2 && topics.idle_topic_names()[1] < topic,
+                "{topic}"
+            );
         }
     }
 }

@@ -1,39 +1,37 @@
-//! Decides whether one repetition of an experiment passed, failed, or has an unknown result.
+//! Decides whether one repeat passed, failed, or has an unknown result.
 
 use client::words::plural;
 
-use super::cycle::{Anomaly, Gaps, Group, Judge};
-use super::inject::Injected;
+use super::cycle::{Anomaly, CheckerSelfTest, ConsumerGroupStats, LongestGaps};
+use super::inject::InjectedFault;
 use super::latency::Latencies;
 use crate::experiment::{Guarantee, Limits};
-use history::{Judgement, Verdict};
+use history::{Verdict, VerdictKind};
 
-/// The check results, measurements and limits that decide whether one repetition of an experiment
-/// passes.
-pub(super) struct Weighing<'a> {
+pub(super) struct VerdictInputs<'a> {
     pub verdict: &'a Verdict,
     pub anomalies: &'a [Anomaly],
     pub guarantee: Guarantee,
-    pub group: Option<Group>,
-    pub gaps: &'a Gaps,
+    pub group: Option<ConsumerGroupStats>,
+    pub gaps: &'a LongestGaps,
     pub latency: &'a Latencies,
     pub limits: &'a Limits,
-    pub faults: &'a [Injected],
-    pub judge: &'a Judge,
+    pub faults: &'a [InjectedFault],
+    pub judge: &'a CheckerSelfTest,
     pub unhealthy: Option<&'a anyhow::Error>,
     pub stopped: &'a [String],
     pub remarks: &'a [String],
     pub cut_off: bool,
 }
 
-impl Weighing<'_> {
-    /// Returns the result of one repetition of an experiment, with the reasons. A violated
-    /// guarantee is a failure. If observations are missing, the result is unknown, never a pass.
-    pub(super) fn judge(&self) -> (Judgement, Vec<String>) {
+impl VerdictInputs<'_> {
+    /// Also returns the reasons. A violated guarantee is a failure. If observations are missing,
+    /// the result is unknown, never a pass.
+    pub(super) fn decide_verdict(&self) -> (VerdictKind, Vec<String>) {
         let is_permitted =
             |it: &Anomaly| it.kind == "duplicated" && self.guarantee == Guarantee::AtLeastOnce;
-        let mut broken: Vec<String> =
-            self.anomalies.iter().filter(|it| !is_permitted(it)).map(reason).collect();
+        let mut failures: Vec<String> =
+            self.anomalies.iter().filter(|it| !is_permitted(it)).map(describe_anomaly).collect();
         let group_limit_ms = self.limits.effective_group_gap_ms();
         for (what, gap_ms, limit_ms) in [
             ("writes", self.gaps.write_ms, self.limits.write_gap_ms),
@@ -42,7 +40,7 @@ impl Weighing<'_> {
             ("admin requests", self.gaps.admin_ms, self.limits.admin_gap_ms),
         ] {
             if let Some(limit_ms) = limit_ms.filter(|limit_ms| gap_ms > f64::from(*limit_ms)) {
-                broken.push(format!(
+                failures.push(format!(
                     "{what} stalled for {gap_ms:.0} ms, exceeding the limit of {limit_ms} ms"
                 ));
             }
@@ -53,23 +51,23 @@ impl Weighing<'_> {
             ("admin requests", self.latency.admin, self.limits.admin_p99_ms),
         ] {
             match (latency.map(|it| it.p99_ms), limit_ms) {
-                (Some(p99_ms), Some(limit_ms)) if p99_ms > f64::from(limit_ms) => broken.push(format!(
+                (Some(p99_ms), Some(limit_ms)) if p99_ms > f64::from(limit_ms) => failures.push(format!(
                     "the p99 latency of {what} was {p99_ms:.0} ms, exceeding the limit of {limit_ms} ms"
                 )),
                 (None, Some(_)) => unmeasured = Some(format!("no {what} were measured during the faults")),
                 _ => {}
             }
         }
-        broken.extend(self.stopped.iter().cloned());
-        broken.extend(self.faults.iter().filter_map(|fault| fault.failed.clone()));
+        failures.extend(self.stopped.iter().cloned());
+        failures.extend(self.faults.iter().filter_map(|fault| fault.failed.clone()));
         let bystander = self.faults.iter().find_map(|fault| Some((fault, fault.bystander?)));
         // A cluster that did not recover fails the experiment, unless a fault command stopped the
         // wrong broker. The lab cannot restart such a broker.
         if let Some(error) = self.unhealthy.filter(|_| bystander.is_none()) {
-            broken.push(format!("the cluster did not recover: {error:#}"));
+            failures.push(format!("the cluster did not recover: {error:#}"));
         }
-        if !broken.is_empty() {
-            return (Judgement::Fail, broken);
+        if !failures.is_empty() {
+            return (VerdictKind::Fail, failures);
         }
         let faults = self.faults.iter();
         let mut open: Vec<String> = faults
@@ -89,7 +87,7 @@ impl Weighing<'_> {
         if !self.judge.noticed {
             open.push("the checker self-test failed to detect a removed record".into());
         }
-        if self.verdict.verdict == Judgement::Unknown {
+        if self.verdict.verdict == VerdictKind::Unknown {
             open.push("some records could not be read back".into());
         }
         if self.cut_off {
@@ -99,13 +97,13 @@ impl Weighing<'_> {
         // stalled although a new consumer can read all records.
         open.extend(self.remarks.iter().cloned());
         match open.is_empty() {
-            true => (Judgement::Pass, open),
-            false => (Judgement::Unknown, open),
+            true => (VerdictKind::Pass, open),
+            false => (VerdictKind::Unknown, open),
         }
     }
 }
 
-fn reason(anomaly: &Anomaly) -> String {
+fn describe_anomaly(anomaly: &Anomaly) -> String {
     let Anomaly { kind, count, examples } = anomaly;
     let what = match kind.as_str() {
         "replicas_differ" => format!("replicas diverged in {}", plural(*count, "partition")),
@@ -123,17 +121,17 @@ mod tests {
     use history::{FinalRead, History};
 
     #[test]
-    fn what_was_not_seen_to_its_end_is_no_pass() {
+    fn a_workload_warning_or_record_limit_makes_the_verdict_unknown() {
         let verdict = history::check(&History::new(), FinalRead::Complete);
-        let verdict = Verdict { verdict: Judgement::Pass, ..verdict };
-        let weigh = |remarks: &[String], cut_off| {
-            let judge = Judge { noticed: true, ..Judge::default() };
-            let weighing = Weighing {
+        let verdict = Verdict { verdict: VerdictKind::Pass, ..verdict };
+        let decide_with = |remarks: &[String], cut_off| {
+            let judge = CheckerSelfTest { noticed: true, ..CheckerSelfTest::default() };
+            let inputs = VerdictInputs {
                 verdict: &verdict,
                 anomalies: &[],
                 guarantee: Guarantee::ExactlyOnce,
                 group: None,
-                gaps: &Gaps::default(),
+                gaps: &LongestGaps::default(),
                 latency: &Latencies::default(),
                 limits: &Limits::default(),
                 faults: &[],
@@ -143,10 +141,13 @@ mod tests {
                 remarks,
                 cut_off,
             };
-            weighing.judge().0
+            inputs.decide_verdict().0
         };
-        assert_eq!(weigh(&[], false), Judgement::Pass);
-        assert_eq!(weigh(&["reader 1000 did not reach the end".into()], false), Judgement::Unknown);
-        assert_eq!(weigh(&[], true), Judgement::Unknown);
+        assert_eq!(decide_with(&[], false), VerdictKind::Pass);
+        assert_eq!(
+            decide_with(&["reader 1000 did not reach the end".into()], false),
+            VerdictKind::Unknown
+        );
+        assert_eq!(decide_with(&[], true), VerdictKind::Unknown);
     }
 }

@@ -35,7 +35,7 @@ use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 use tokio::process::Command;
 
-use super::{Capabilities, Signal, System, Timeout};
+use super::{Capabilities, DetectionTimeout, Signal, System};
 use crate::experiment::toml_error;
 
 /// How long a command may take.
@@ -54,7 +54,7 @@ const RESERVED_IDS: [&str; 5] = ["janus", "raft", "raft-2", "zookeeper", "zookee
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct File {
+struct ClusterFile {
     name: String,
     bootstrap: String,
     /// A client properties file, as for `--command-config`. The path is relative to this TOML file.
@@ -74,7 +74,7 @@ struct File {
 
 /// The TOML file with an external cluster's addresses and the shell commands that control it.
 #[derive(Debug, Clone)]
-pub struct Description {
+pub struct ClusterDescription {
     /// The absolute path of the file.
     pub path: PathBuf,
     /// The TOML source.
@@ -87,12 +87,12 @@ pub struct Description {
     pub is_running: bool,
 }
 
-/// An external cluster, controlled through the shell commands in a description file.
+/// Controlled through the shell commands in a description file.
 #[derive(Debug)]
-pub struct Described {
-    file: File,
+pub struct ExternalCluster {
+    file: ClusterFile,
     bootstrap: Bootstrap,
-    description: Description,
+    description: ClusterDescription,
     folder: PathBuf,
     /// The pids of the running brokers, 0 if unknown. `None` while the lab is not controlling the
     /// cluster.
@@ -100,13 +100,13 @@ pub struct Described {
     was_reached: AtomicBool,
 }
 
-impl Described {
+impl ExternalCluster {
     /// Reads the TOML file that describes an external cluster. Uses `credentials` unless the file
     /// names its own.
     pub fn read(path: &Path, credentials: &Credentials) -> Result<Self> {
         let shown = path.display();
         let text = text::read(path)?;
-        let file: File =
+        let file: ClusterFile =
             toml::from_str(&text).map_err(|error| toml_error(&shown.to_string(), &text, &error))?;
         if file.pause.is_some() != file.resume.is_some() {
             bail!("{shown}: pause and resume must be specified together");
@@ -117,7 +117,7 @@ impl Described {
         let folder = path.parent().filter(|it| !it.as_os_str().is_empty());
         let folder = folder.unwrap_or(Path::new(".")).canonicalize();
         let folder = folder.with_context(|| format!("cannot find the directory of {shown}"))?;
-        let description = Description {
+        let description = ClusterDescription {
             path: folder.join(path.file_name().unwrap_or_default()),
             text,
             is_running: file.up.is_none(),
@@ -141,7 +141,7 @@ impl Described {
         })
     }
 
-    async fn run(&self, command: &str, id: Option<i32>) -> Result<String> {
+    async fn run_command(&self, command: &str, id: Option<i32>) -> Result<String> {
         let command = match id {
             Some(id) => command.replace("{id}", &id.to_string()),
             None => command.to_owned(),
@@ -157,9 +157,9 @@ impl Described {
         })?;
         let status = status.with_context(|| format!("cannot run `{command}`"))?;
         if !status.success() {
-            bail!("`{command}` failed ({status}): {}", printed(&stderr)?);
+            bail!("`{command}` failed ({status}): {}", read_output(&stderr)?);
         }
-        printed(&stdout)
+        read_output(&stdout)
     }
 
     /// Checks that the `bootstrap` and `brokers` settings match a running cluster. Retries for up
@@ -191,7 +191,9 @@ impl Described {
 
     async fn find_pid(&self, id: i32) {
         let pid = match &self.file.pid {
-            Some(command) => self.run(command, Some(id)).await.ok().and_then(|it| it.parse().ok()),
+            Some(command) => {
+                self.run_command(command, Some(id)).await.ok().and_then(|it| it.parse().ok())
+            }
             None => None,
         };
         lock(&self.pids).get_or_insert_default().insert(id, pid.unwrap_or(0));
@@ -199,7 +201,7 @@ impl Described {
 }
 
 #[async_trait]
-impl System for Described {
+impl System for ExternalCluster {
     fn id(&self) -> String {
         let letters = self.file.name.to_lowercase();
         let letters = letters.chars().map(|it| if it.is_alphanumeric() { it } else { '-' });
@@ -207,7 +209,7 @@ impl System for Described {
         if RESERVED_IDS.contains(&id.as_str()) { format!("{id}.described") } else { id }
     }
 
-    fn description(&self) -> Option<&Description> {
+    fn description(&self) -> Option<&ClusterDescription> {
         Some(&self.description)
     }
 
@@ -223,8 +225,13 @@ impl System for Described {
         self.file.session_ms
     }
 
-    fn timeouts(&self) -> Vec<Timeout> {
-        vec![Timeout::of(&[], Timeout::BROKER, "session_ms", self.file.session_ms)]
+    fn timeouts(&self) -> Vec<DetectionTimeout> {
+        vec![DetectionTimeout::from_settings(
+            &[],
+            DetectionTimeout::BROKER,
+            "session_ms",
+            self.file.session_ms,
+        )]
     }
 
     fn capabilities(&self) -> Capabilities {
@@ -242,7 +249,7 @@ impl System for Described {
             // Mark the cluster as started first, so that `down` cleans up even if the `up` command
             // is interrupted.
             lock(&self.pids).get_or_insert_default();
-            self.run(up, None).await?;
+            self.run_command(up, None).await?;
         } else if !self.was_reached.swap(true, Ordering::Relaxed) {
             self.check_description().await?;
         }
@@ -262,15 +269,15 @@ impl System for Described {
     async fn down(&self) -> Result<()> {
         let Some(running) = lock(&self.pids).take() else { return Ok(()) };
         if let Some(down) = &self.file.down {
-            return self.run(down, None).await.map(drop);
+            return self.run_command(down, None).await.map(drop);
         }
         // An external cluster keeps running, so restart or resume all its brokers.
         for id in &self.file.brokers {
             match (running.contains_key(id), &self.file.resume) {
-                (false, _) => drop(self.run(&self.file.start, Some(*id)).await?),
+                (false, _) => drop(self.run_command(&self.file.start, Some(*id)).await?),
                 // Ignore errors from the resume command, because the broker may not have been
                 // paused.
-                (true, Some(resume)) => drop(self.run(resume, Some(*id)).await),
+                (true, Some(resume)) => drop(self.run_command(resume, Some(*id)).await),
                 (true, None) => {}
             }
         }
@@ -321,7 +328,7 @@ impl System for Described {
             }
             Signal::Pause | Signal::Resume => None,
         };
-        let done = self.run(command, Some(server.id)).await;
+        let done = self.run_command(command, Some(server.id)).await;
         if done.is_err() {
             lock(&self.pids).get_or_insert_default().extend(pid);
         }
@@ -329,20 +336,20 @@ impl System for Described {
     }
 
     async fn start(&self, server: ServerId) -> Result<()> {
-        self.run(&self.file.start, Some(server.id)).await?;
+        self.run_command(&self.file.start, Some(server.id)).await?;
         self.find_pid(server.id).await;
         Ok(())
     }
 
     async fn health(&self) -> Result<(), String> {
-        super::health_by_protocol(&self.bootstrap, &self.file.brokers).await
+        super::check_health_via_kafka_api(&self.bootstrap, &self.file.brokers).await
     }
 
     fn log_directory(&self, _broker: i32) -> Option<PathBuf> {
         None
     }
 
-    fn output(&self, _server: ServerId) -> Option<PathBuf> {
+    fn output_file(&self, _server: ServerId) -> Option<PathBuf> {
         None
     }
 
@@ -356,7 +363,7 @@ impl System for Described {
 }
 
 /// Reads up to `OUTPUT_BYTES_MAX` bytes of a shell command's captured output.
-fn printed(file: &NamedTempFile) -> Result<String> {
+fn read_output(file: &NamedTempFile) -> Result<String> {
     let mut bytes = Vec::new();
     file.reopen()?.take(OUTPUT_BYTES_MAX).read_to_end(&mut bytes)?;
     Ok(String::from_utf8_lossy(&bytes).trim().to_owned())
@@ -367,33 +374,34 @@ mod tests {
     use super::*;
     use crate::system::check_distinct;
 
-    fn described(directory: &Path, name: &str, start: &str) -> Described {
+    fn external_cluster(directory: &Path, name: &str, start: &str) -> ExternalCluster {
         let path = directory.join("system.toml");
         let text = format!(
             "\u{feff}name = '{name}'\r\nbootstrap = '127.0.0.1:1'\r\nsession_ms = 1000\r\n\
              brokers = [1]\r\nkill = 'true'\r\nstart = '{start}'\r\n"
         );
         std::fs::write(&path, text).unwrap();
-        Described::read(&path, &Default::default()).unwrap()
+        ExternalCluster::read(&path, &Default::default()).unwrap()
     }
 
     #[tokio::test]
-    async fn a_command_ends_with_its_shell() {
+    async fn a_command_returns_when_its_shell_exits_despite_background_processes() {
         let directory = tempfile::tempdir().unwrap();
         // The command must return although its background process keeps the shell's output open.
         // That process exits when the test directory is removed.
         let start = "while [ -e system.toml ]; do sleep 0.1; done &";
-        let system = described(directory.path(), "Staging", start);
+        let system = external_cluster(directory.path(), "Staging", start);
         let started = system.start(ServerId::broker(1));
         tokio::time::timeout(Duration::from_secs(30), started).await.unwrap().unwrap();
-        let error = system.run("echo no such container >&2; false", None).await.unwrap_err();
+        let error =
+            system.run_command("echo no such container >&2; false", None).await.unwrap_err();
         assert!(error.to_string().ends_with(": no such container"), "{error}");
     }
 
     #[tokio::test]
     async fn a_process_id_that_two_brokers_share_is_unknown() {
         let directory = tempfile::tempdir().unwrap();
-        let mut system = described(directory.path(), "Staging", "true");
+        let mut system = external_cluster(directory.path(), "Staging", "true");
         system.file.brokers = vec![1, 2];
         for (command, pids) in [("echo 7{id}", [71, 72]), ("echo 7", [0, 0])] {
             system.file.pid = Some(command.into());
@@ -414,7 +422,7 @@ mod tests {
     fn two_systems_never_share_an_id() {
         let directory = tempfile::tempdir().unwrap();
         let system = |name: &str| -> std::sync::Arc<dyn System> {
-            std::sync::Arc::new(described(directory.path(), name, "true"))
+            std::sync::Arc::new(external_cluster(directory.path(), name, "true"))
         };
         check_distinct(&[system("Staging"), system("Production")]).unwrap();
         for (one, other) in [("Staging", "Staging"), ("My cluster", "my/cluster")] {
@@ -425,13 +433,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_begun_is_ended_although_nobody_waited_for_it() {
+    async fn down_cleans_up_after_an_interrupted_up() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("slow.toml");
         let text = "name = \"Slow\"\nbootstrap = \"127.0.0.1:1\"\nsession_ms = 1000\nbrokers = [1]\n\
                     up = \"touch began; sleep 600\"\ndown = \"touch ended\"\nkill = \"true\"\nstart = \"true\"\n";
         std::fs::write(&path, text).unwrap();
-        let slow = Described::read(&path, &Default::default()).unwrap();
+        let slow = ExternalCluster::read(&path, &Default::default()).unwrap();
         let began = async {
             while !folder.path().join("began").exists() {
                 tokio::time::sleep(PAUSE).await;

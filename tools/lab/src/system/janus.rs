@@ -8,15 +8,15 @@ use anyhow::{Context, Result, bail};
 use async_trait::async_trait;
 use client::Bootstrap;
 use cluster::{
-    BadDisk, LocalCluster, Mode, Network, Role, ServerId, Status, Target, UpOptions, WallClock,
-    Which, find_binaries,
+    FaultyDisk, LocalCluster, Mode, Network, Role, ServerId, ServerSelector, Status, Target,
+    UpOptions, WallClock, find_binaries,
 };
 use tempfile::TempDir;
 use tokio::time::sleep;
 
 use super::{
-    Capabilities, ELECTION, ENSEMBLE, HEARTBEAT, REBALANCE_DELAY, REPLICA_LAG, SESSION, Signal,
-    System, Timeout, healthy, session_settings, timeouts_of_janus,
+    Capabilities, DetectionTimeout, ELECTION, ENSEMBLE, HEARTBEAT, REBALANCE_DELAY, REPLICA_LAG,
+    SESSION, Signal, System, check_healthy, janus_timeout_settings, session_settings,
 };
 use crate::disk;
 use crate::experiment::{Experiment, Timeouts, Topology};
@@ -27,9 +27,8 @@ const ASK_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum session timeout of the local ZooKeeper ensemble.
 const ENSEMBLE_SESSION_MIN_MS: u32 = 1000;
 
-/// A Janus cluster in ZooKeeper mode or raft mode.
 #[derive(Debug)]
-pub struct Janus {
+pub struct JanusCluster {
     mode: Mode,
     cluster: LocalCluster,
     options: UpOptions,
@@ -41,12 +40,12 @@ pub struct Janus {
     _folder: TempDir,
 }
 
-impl Janus {
+impl JanusCluster {
     /// Configures a cluster for an experiment, without starting it.
     pub fn new(mode: Mode, experiment: &Experiment) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("janus-lab-").tempdir();
         let folder = folder.context("cannot create a temporary directory")?;
-        let (session_ms, timeouts) = timeouts_of_janus(mode, experiment.timeouts);
+        let (session_ms, timeouts) = janus_timeout_settings(mode, experiment.timeouts);
         let session = experiment.cluster.session_timeout_ms.into_iter().flat_map(session_settings);
         // If the experiment asks for equal timeouts in both modes, set the raft election timeout to
         // the session timeout. In ZooKeeper mode, the session timeout is what detects a failed
@@ -74,12 +73,12 @@ impl Janus {
             set: set.into_iter().collect(),
         };
         let mut cluster = LocalCluster::new(&folder.path().join("cluster"), find_binaries()?)?
-            .with_credentials(cluster::secure::administrator(options.security.as_ref())?);
-        if experiment.needs_bad_disks() {
-            cluster = cluster.with_bad_disks()?;
+            .with_credentials(cluster::secure::admin_credentials(options.security.as_ref())?);
+        if experiment.needs_disk_fault_injection() {
+            cluster = cluster.with_disk_faults()?;
         }
         if experiment.needs_proxies() {
-            cluster = cluster.with_links();
+            cluster = cluster.with_network_faults();
         }
         let has_ensemble = mode == Mode::ZooKeeper || experiment.switches_the_mode();
         if experiment.skews_clocks() || has_ensemble && experiment.needs_ensemble_proxies() {
@@ -108,7 +107,7 @@ impl Janus {
 }
 
 #[async_trait]
-impl System for Janus {
+impl System for JanusCluster {
     fn id(&self) -> String {
         self.mode.to_string()
     }
@@ -128,19 +127,20 @@ impl System for Janus {
         self.session_ms
     }
 
-    fn timeouts(&self) -> Vec<Timeout> {
+    fn timeouts(&self) -> Vec<DetectionTimeout> {
         // Timeouts that the experiment does not set fall back to the defaults of `janus up`.
-        let of =
-            |purpose, key, default_ms| Timeout::of(&self.options.set, purpose, key, default_ms);
-        let mut ensemble = of(Timeout::CONTROLLER, ENSEMBLE, 3000);
+        let of = |purpose, key, default_ms| {
+            DetectionTimeout::from_settings(&self.options.set, purpose, key, default_ms)
+        };
+        let mut ensemble = of(DetectionTimeout::CONTROLLER, ENSEMBLE, 3000);
         ensemble.ms = ensemble.ms.max(ENSEMBLE_SESSION_MIN_MS);
         let mut timeouts = vec![
-            of(Timeout::BROKER, SESSION, self.session_ms),
-            of(Timeout::HEARTBEAT, HEARTBEAT, 500),
-            of(Timeout::FOLLOWER, REPLICA_LAG, 30_000),
+            of(DetectionTimeout::BROKER, SESSION, self.session_ms),
+            of(DetectionTimeout::HEARTBEAT, HEARTBEAT, 500),
+            of(DetectionTimeout::FOLLOWER, REPLICA_LAG, 30_000),
         ];
         let uses = |mode| self.mode == mode || self.switches;
-        timeouts.extend(uses(Mode::Raft).then(|| of(Timeout::CONTROLLER, ELECTION, 600)));
+        timeouts.extend(uses(Mode::Raft).then(|| of(DetectionTimeout::CONTROLLER, ELECTION, 600)));
         timeouts.extend(uses(Mode::ZooKeeper).then_some(ensemble));
         timeouts
     }
@@ -181,8 +181,8 @@ impl System for Janus {
         }
         // Clear disk faults first, because a graceful shutdown writes to disk.
         for (server, _) in self.servers().unwrap_or_default() {
-            if let Some(disk) = self.bad_disk(server) {
-                disk::set(&disk, None)?;
+            if let Some(disk) = self.faulty_disk(server) {
+                disk::set_fault(&disk, None)?;
             }
         }
         self.cluster.down().await?;
@@ -211,7 +211,7 @@ impl System for Janus {
         if !self.servers()?.iter().any(|(id, _)| id.role == Role::ZooKeeper) {
             return Ok(None);
         }
-        let leader = Target::ZooKeeper { which: Which::Leading };
+        let leader = Target::ZooKeeper { which: ServerSelector::Leading };
         Ok(self.cluster.resolve(&leader).await?.first().copied())
     }
 
@@ -238,31 +238,34 @@ impl System for Janus {
 
     async fn health(&self) -> Result<(), String> {
         let status = self.cluster.status().await.map_err(|error| format!("{error:#}"))?;
-        healthy(&status)?;
-        self.cluster.unsettled().map_err(|error| format!("{error:#}"))?.map_or(Ok(()), Err)
+        check_healthy(&status)?;
+        self.cluster
+            .unfinished_switch_reason()
+            .map_err(|error| format!("{error:#}"))?
+            .map_or(Ok(()), Err)
     }
 
     fn log_directory(&self, broker: i32) -> Option<PathBuf> {
-        Some(ServerId::broker(broker).folder(self.cluster.data()).join("data"))
+        Some(ServerId::broker(broker).directory(self.cluster.data_directory()).join("data"))
     }
 
-    fn output(&self, server: ServerId) -> Option<PathBuf> {
-        Some(server.log(self.cluster.data()))
+    fn output_file(&self, server: ServerId) -> Option<PathBuf> {
+        Some(server.log_path(self.cluster.data_directory()))
     }
 
     fn network(&self) -> Option<&Network<ServerId>> {
         self.cluster.network()
     }
 
-    fn bad_disk(&self, server: ServerId) -> Option<BadDisk> {
-        self.cluster.bad_disk(server)
+    fn faulty_disk(&self, server: ServerId) -> Option<FaultyDisk> {
+        self.cluster.faulty_disk(server)
     }
 
     fn wall_clock(&self, server: ServerId) -> Option<WallClock> {
         self.cluster.wall_clock(server)
     }
 
-    async fn replace(&self, server: ServerId) -> Result<()> {
+    async fn replace_broker(&self, server: ServerId) -> Result<()> {
         self.cluster.replace_broker(server.id).await.map(drop)
     }
 
@@ -278,17 +281,17 @@ impl System for Janus {
             // Retry until the deadline: a mode switch is rejected while a server that it needs is
             // down.
             if Instant::now() >= deadline {
-                bail!("not in {to} mode after {} s: {}", limit.as_secs(), ended.said);
+                bail!("not in {to} mode after {} s: {}", limit.as_secs(), ended.stderr);
             }
             sleep(ASK_INTERVAL).await;
         }
     }
 
-    fn needs_ensemble(&self) -> bool {
+    fn stores_metadata_in_zookeeper(&self) -> bool {
         self.cluster.state().is_ok_and(|state| state.mode == Mode::ZooKeeper)
     }
 
-    fn recorders(&self) -> Vec<(ServerId, String)> {
+    fn flight_recorder_addresses(&self) -> Vec<(ServerId, String)> {
         let servers = self.cluster.state().map(|it| it.servers).unwrap_or_default();
         servers.iter().filter_map(|it| Some((it.id, it.metrics_endpoint()?))).collect()
     }

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail};
 use async_trait::async_trait;
 use client::{Bootstrap, Client};
 use cluster::{
-    BadDisk, KafkaCluster, KafkaOptions, KafkaRelease, Mode, Network, Process, Role, ServerId,
+    FaultyDisk, KafkaCluster, KafkaOptions, KafkaRelease, Mode, Network, Process, Role, ServerId,
     Status, WallClock, find_binaries, find_disk_faults,
 };
 use locks::lock;
@@ -18,8 +18,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::{
-    Capabilities, ENSEMBLE, HEARTBEAT, REBALANCE_DELAY, REPLICA_LAG, SESSION, Signal, System,
-    Timeout, session_settings,
+    Capabilities, DetectionTimeout, ENSEMBLE, HEARTBEAT, REBALANCE_DELAY, REPLICA_LAG, SESSION,
+    Signal, System, session_settings,
 };
 use crate::experiment::{Experiment, Timeouts, Topology};
 
@@ -64,7 +64,7 @@ impl ApacheKafka {
         let settings = [("min.insync.replicas", "2")].iter().chain(timeouts);
         let mut options = KafkaOptions::new(release);
         options.version()?;
-        if experiment.needs_bad_disks() {
+        if experiment.needs_disk_fault_injection() {
             options.disk_faults = Some(find_disk_faults(&find_binaries()?)?);
         }
         let network = experiment.needs_proxies().then(Network::default);
@@ -103,12 +103,12 @@ impl ApacheKafka {
         })
     }
 
-    fn with<T>(&self, look: impl FnOnce(&mut KafkaCluster) -> Result<T>) -> Result<T> {
+    fn with_cluster<T>(&self, look: impl FnOnce(&mut KafkaCluster) -> Result<T>) -> Result<T> {
         look(lock(&self.cluster).as_mut().context("Apache Kafka is not running")?)
     }
 
     fn process(&self, server: ServerId) -> Result<Process> {
-        self.with(|cluster| cluster.running(server).cloned())
+        self.with_cluster(|cluster| cluster.running_process(server).cloned())
     }
 }
 
@@ -134,23 +134,24 @@ impl System for ApacheKafka {
         self.session_ms
     }
 
-    fn timeouts(&self) -> Vec<Timeout> {
+    fn timeouts(&self) -> Vec<DetectionTimeout> {
         let of = |purpose, key, default_ms| {
-            Timeout::of(&self.options.settings, purpose, key, default_ms)
+            DetectionTimeout::from_settings(&self.options.settings, purpose, key, default_ms)
         };
-        let session = |purpose, key| Timeout::of(&[], purpose, key, self.session_ms);
-        let lag = of(Timeout::FOLLOWER, REPLICA_LAG, 30_000);
+        let session =
+            |purpose, key| DetectionTimeout::from_settings(&[], purpose, key, self.session_ms);
+        let lag = of(DetectionTimeout::FOLLOWER, REPLICA_LAG, 30_000);
         match self.options.release {
             KafkaRelease::Kafka43 | KafkaRelease::Kafka44 => vec![
-                session(Timeout::BROKER, SESSION),
-                of(Timeout::HEARTBEAT, HEARTBEAT, 2000),
+                session(DetectionTimeout::BROKER, SESSION),
+                of(DetectionTimeout::HEARTBEAT, HEARTBEAT, 2000),
                 lag,
-                of(Timeout::CONTROLLER, "controller.quorum.fetch.timeout.ms", 2000),
+                of(DetectionTimeout::CONTROLLER, "controller.quorum.fetch.timeout.ms", 2000),
             ],
             KafkaRelease::Kafka39 => vec![
-                session(Timeout::BROKER, ENSEMBLE),
+                session(DetectionTimeout::BROKER, ENSEMBLE),
                 lag,
-                session(Timeout::CONTROLLER, ENSEMBLE),
+                session(DetectionTimeout::CONTROLLER, ENSEMBLE),
             ],
         }
     }
@@ -175,7 +176,7 @@ impl System for ApacheKafka {
         let folder = tempfile::tempdir_in(self.folder.path())
             .context("cannot create a temporary directory")?
             .keep();
-        let mut cluster = KafkaCluster::make(&folder, self.options.clone()).await?;
+        let mut cluster = KafkaCluster::create(&folder, self.options.clone()).await?;
         if let Some(network) = &self.network {
             cluster.route_through(network).await?;
         }
@@ -202,11 +203,11 @@ impl System for ApacheKafka {
     }
 
     fn bootstrap(&self) -> Result<Bootstrap> {
-        self.with(|cluster| Ok(cluster.bootstrap()))
+        self.with_cluster(|cluster| Ok(cluster.bootstrap()))
     }
 
     fn servers(&self) -> Result<Vec<(ServerId, Option<i32>)>> {
-        self.with(|cluster| {
+        self.with_cluster(|cluster| {
             let servers = cluster.servers().iter().map(|server| {
                 let process = server.process.as_ref().filter(|process| process.is_alive());
                 (server.id, process.map(|process| process.pid))
@@ -234,10 +235,10 @@ impl System for ApacheKafka {
     }
 
     async fn ensemble_leader(&self) -> Result<Option<ServerId>> {
-        let servers = self.with(|cluster| Ok(cluster.servers().to_vec()))?;
+        let servers = self.with_cluster(|cluster| Ok(cluster.servers().to_vec()))?;
         for server in servers.iter().filter(|server| server.id.role == Role::ZooKeeper) {
             let endpoint = server.endpoint();
-            let answer = tokio::time::timeout(ANSWER_TIMEOUT, introduction(&endpoint)).await;
+            let answer = tokio::time::timeout(ANSWER_TIMEOUT, zookeeper_srvr(&endpoint)).await;
             if answer.is_ok_and(|it| it.is_ok_and(|it| it.contains("Mode: leader"))) {
                 return Ok(Some(server.id));
             }
@@ -254,19 +255,20 @@ impl System for ApacheKafka {
             Signal::Resume => (Sent::CONT, false),
         };
         process.signal(sent).with_context(|| format!("{signal:?} {server}").to_lowercase())?;
-        if ends && !process.ended_within(END_TIMEOUT).await {
+        if ends && !process.exits_within(END_TIMEOUT).await {
             bail!("{server} did not exit within {} s", END_TIMEOUT.as_secs());
         }
         Ok(())
     }
 
     async fn start(&self, server: ServerId) -> Result<()> {
-        self.with(|cluster| cluster.start(server))
+        self.with_cluster(|cluster| cluster.start(server))
     }
 
     fn endpoint(&self, server: ServerId) -> Option<String> {
-        let found =
-            self.with(|cluster| Ok(cluster.servers().iter().find(|it| it.id == server).cloned()));
+        let found = self.with_cluster(|cluster| {
+            Ok(cluster.servers().iter().find(|it| it.id == server).cloned())
+        });
         Some(found.ok()??.endpoint())
     }
 
@@ -283,7 +285,7 @@ impl System for ApacheKafka {
         let brokers = servers.iter().filter(|(id, _)| id.role == Role::Broker);
         let brokers: Vec<i32> = brokers.map(|(id, _)| id.id).collect();
         let bootstrap = self.bootstrap().map_err(|error| format!("{error:#}"))?;
-        super::health_by_protocol(&bootstrap, &brokers).await
+        super::check_health_via_kafka_api(&bootstrap, &brokers).await
     }
 
     /// Always `None`, which skips the replica comparison: Kafka's replicas are not byte-identical.
@@ -291,8 +293,8 @@ impl System for ApacheKafka {
         None
     }
 
-    fn output(&self, server: ServerId) -> Option<PathBuf> {
-        self.with(|cluster| Ok(cluster.log(server))).ok()
+    fn output_file(&self, server: ServerId) -> Option<PathBuf> {
+        self.with_cluster(|cluster| Ok(cluster.log_path(server))).ok()
     }
 
     fn network(&self) -> Option<&Network<ServerId>> {
@@ -303,8 +305,8 @@ impl System for ApacheKafka {
         lock(&self.cluster).as_ref()?.wall_clock(server)
     }
 
-    fn bad_disk(&self, server: ServerId) -> Option<BadDisk> {
-        self.with(|cluster| Ok(cluster.bad_disk(server))).ok().flatten()
+    fn faulty_disk(&self, server: ServerId) -> Option<FaultyDisk> {
+        self.with_cluster(|cluster| Ok(cluster.faulty_disk(server))).ok().flatten()
     }
 
     fn settings(&self) -> Vec<(String, String)> {
@@ -312,8 +314,7 @@ impl System for ApacheKafka {
     }
 }
 
-/// Sends the `srvr` status command to a ZooKeeper server and returns the response.
-async fn introduction(endpoint: &str) -> std::io::Result<String> {
+async fn zookeeper_srvr(endpoint: &str) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(endpoint).await?;
     stream.write_all(b"srvr").await?;
     let mut answer = String::new();

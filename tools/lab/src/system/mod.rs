@@ -15,15 +15,15 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use async_trait::async_trait;
 use client::Bootstrap;
-use cluster::{BadDisk, BrokerState, Health, Mode, Network, ServerId, Status, WallClock};
+use cluster::{BrokerState, FaultyDisk, Health, Mode, Network, ServerId, Status, WallClock};
 use serde::{Deserialize, Serialize};
 
-use crate::experiment::{Act, Timeouts};
+use crate::experiment::{FaultKind, Timeouts};
 
-pub use described::{Described, Description};
-pub use janus::Janus;
+pub use described::{ClusterDescription, ExternalCluster};
+pub use janus::JanusCluster;
 pub use kafka::ApacheKafka;
-pub use support::{Capabilities, cannot};
+pub use support::{Capabilities, unsupported_reason};
 
 /// A signal to send to a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub enum Signal {
 
 /// A timeout that takes part in failure detection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Timeout {
+pub struct DetectionTimeout {
     /// What the timeout detects, such as `Broker failure`. The label is the same for every system.
     pub purpose: String,
     /// The timeout's config key in this system.
@@ -49,14 +49,19 @@ pub struct Timeout {
     pub ms: u32,
 }
 
-impl Timeout {
+impl DetectionTimeout {
     pub(crate) const BROKER: &str = "Broker failure";
     pub(crate) const CONTROLLER: &str = "Controller failure";
     const HEARTBEAT: &str = "Broker heartbeat";
     const FOLLOWER: &str = "Follower lag";
 
     /// Reads the timeout `setting` from `settings`, falling back to `default_ms`.
-    fn of(settings: &[(String, String)], purpose: &str, setting: &str, default_ms: u32) -> Self {
+    fn from_settings(
+        settings: &[(String, String)],
+        purpose: &str,
+        setting: &str,
+        default_ms: u32,
+    ) -> Self {
         let set = settings.iter().rfind(|(key, _)| key == setting);
         let ms = set.and_then(|(_, value)| value.trim().parse().ok()).unwrap_or(default_ms);
         Self { purpose: purpose.into(), setting: setting.into(), ms }
@@ -79,7 +84,7 @@ pub trait System: Send + Sync {
     fn session_ms(&self) -> u32;
 
     /// The system's known failure detection timeouts.
-    fn timeouts(&self) -> Vec<Timeout>;
+    fn timeouts(&self) -> Vec<DetectionTimeout>;
 
     /// The system's servers and supported faults. Available before it starts.
     fn capabilities(&self) -> Capabilities;
@@ -120,7 +125,7 @@ pub trait System: Send + Sync {
     }
 
     /// The description file of an external cluster that is controlled through shell commands.
-    fn description(&self) -> Option<&Description> {
+    fn description(&self) -> Option<&ClusterDescription> {
         None
     }
 
@@ -137,7 +142,7 @@ pub trait System: Send + Sync {
     fn log_directory(&self, broker: i32) -> Option<PathBuf>;
 
     /// The file with a server's output, if the lab can access it.
-    fn output(&self, server: ServerId) -> Option<PathBuf>;
+    fn output_file(&self, server: ServerId) -> Option<PathBuf>;
 
     /// The proxies that inject network faults between the cluster's servers. `None` if the system
     /// does not support network faults.
@@ -145,7 +150,7 @@ pub trait System: Send + Sync {
 
     /// A handle that injects disk faults into `server`. `None` if disk fault injection is
     /// unavailable.
-    fn bad_disk(&self, _server: ServerId) -> Option<BadDisk> {
+    fn faulty_disk(&self, _server: ServerId) -> Option<FaultyDisk> {
         None
     }
 
@@ -155,12 +160,12 @@ pub trait System: Send + Sync {
     }
 
     /// Replaces a broker with a new one, and moves its replicas.
-    async fn replace(&self, server: ServerId) -> Result<()> {
+    async fn replace_broker(&self, server: ServerId) -> Result<()> {
         bail!("this system does not support replacing {server}")
     }
 
     /// Whether the ZooKeeper ensemble, if there is one, is the current metadata store.
-    fn needs_ensemble(&self) -> bool {
+    fn stores_metadata_in_zookeeper(&self) -> bool {
         true
     }
 
@@ -172,7 +177,7 @@ pub trait System: Send + Sync {
 
     /// The address at which each server's flight recorder (its in-memory event buffer) can be read.
     /// Empty if the system has none.
-    fn recorders(&self) -> Vec<(ServerId, String)> {
+    fn flight_recorder_addresses(&self) -> Vec<(ServerId, String)> {
         Vec::new()
     }
 
@@ -197,8 +202,7 @@ pub fn check_distinct(systems: &[Arc<dyn System>]) -> Result<()> {
     Ok(())
 }
 
-/// Checks a cluster's health using only the Kafka protocol.
-async fn health_by_protocol(bootstrap: &Bootstrap, brokers: &[i32]) -> Result<(), String> {
+async fn check_health_via_kafka_api(bootstrap: &Bootstrap, brokers: &[i32]) -> Result<(), String> {
     let status = Status::fetch(bootstrap, None).await.map_err(|error| format!("{error:#}"))?;
     let runs = |id: &i32| {
         let broker = status.brokers.iter().find(|broker| broker.id == *id);
@@ -207,12 +211,12 @@ async fn health_by_protocol(bootstrap: &Bootstrap, brokers: &[i32]) -> Result<()
     if let Some(id) = brokers.iter().find(|id| !runs(id)) {
         return Err(format!("broker {id} is not running"));
     }
-    healthy(&status)
+    check_healthy(&status)
 }
 
 /// Succeeds if the cluster status is healthy, and otherwise returns the most severe problem. Also
 /// fails if the state of the partitions is unknown.
-fn healthy(status: &Status) -> Result<(), String> {
+fn check_healthy(status: &Status) -> Result<(), String> {
     match (status.health, status.offline, status.under_replicated) {
         (Health::Healthy, Some(0), Some(0)) => Ok(()),
         _ => Err(status
@@ -224,11 +228,11 @@ fn healthy(status: &Status) -> Result<(), String> {
 }
 
 /// The signal to send to the target process to inject this kind of fault, if any.
-pub(crate) fn first_signal(act: Act) -> Option<Signal> {
+pub(crate) fn injection_signal(act: FaultKind) -> Option<Signal> {
     match act {
-        Act::Kill | Act::Unplug | Act::Flip => Some(Signal::Kill),
-        Act::Stop => Some(Signal::Stop),
-        Act::Pause => Some(Signal::Pause),
+        FaultKind::Kill | FaultKind::Unplug | FaultKind::Flip => Some(Signal::Kill),
+        FaultKind::Stop => Some(Signal::Stop),
+        FaultKind::Pause => Some(Signal::Pause),
         _ => None,
     }
 }
@@ -239,8 +243,8 @@ const HEARTBEAT: &str = "broker.heartbeat.interval.ms";
 const ENSEMBLE: &str = "zookeeper.session.timeout.ms";
 const ELECTION: &str = "controller.quorum.election.timeout.ms";
 const REPLICA_LAG: &str = "replica.lag.time.max.ms";
-/// Shortens the initial rebalance delay. Each repetition of an experiment waits for a new consumer
-/// group to form, which takes 6 s with the default.
+/// Shortens the initial rebalance delay. Each repeat waits for a new consumer group to form, which
+/// takes 6 s with the default.
 const REBALANCE_DELAY: (&str, u32) = ("group.initial.rebalance.delay.ms", 300);
 
 /// The server settings that apply an experiment's `cluster.session_timeout_ms`. The heartbeat
@@ -251,7 +255,7 @@ fn session_settings(session_ms: u32) -> [(&'static str, u32); 3] {
 
 /// The broker session timeout in milliseconds, and the Janus settings that implement the chosen set
 /// of failure detection timeouts.
-fn timeouts_of_janus(mode: Mode, timeouts: Timeouts) -> (u32, Vec<(&'static str, u32)>) {
+fn janus_timeout_settings(mode: Mode, timeouts: Timeouts) -> (u32, Vec<(&'static str, u32)>) {
     match timeouts {
         Timeouts::Responsive => (3000, Vec::new()),
         Timeouts::Equal => (3000, [ELECTION, SESSION, ENSEMBLE].map(|key| (key, 3000)).to_vec()),

@@ -1,7 +1,7 @@
 //! Decides whether a system can run an experiment, before any cluster starts.
 
-use super::{Signal, System, first_signal};
-use crate::experiment::{Act, Experiment, Fault, FaultTarget};
+use super::{Signal, System, injection_signal};
+use crate::experiment::{Experiment, Fault, FaultKind, FaultTarget};
 
 /// The servers of a system, and the faults that it supports.
 #[derive(Debug, Clone, Default)]
@@ -20,26 +20,31 @@ pub struct Capabilities {
 }
 
 /// Why a system does not support an experiment's faults; `None` if it does.
-pub fn cannot(system: &dyn System, experiment: &Experiment) -> Option<String> {
+pub fn unsupported_reason(system: &dyn System, experiment: &Experiment) -> Option<String> {
     let has = system.capabilities();
     experiment.faults.iter().find_map(|fault| {
         let mut targets = fault.targets();
-        unsupported_action(system, &has, experiment, fault).map(str::to_owned).or_else(|| {
-            targets.find_map(|it| {
-                Some(format!("cannot target {it}: {}", missing_target(&has, experiment, *it)?))
-            })
-        })
+        unsupported_action_reason(system, &has, experiment, fault).map(str::to_owned).or_else(
+            || {
+                targets.find_map(|it| {
+                    Some(format!(
+                        "cannot target {it}: {}",
+                        missing_target_reason(&has, experiment, *it)?
+                    ))
+                })
+            },
+        )
     })
 }
 
-fn unsupported_action(
+fn unsupported_action_reason(
     system: &dyn System,
     has: &Capabilities,
     experiment: &Experiment,
     fault: &Fault,
 ) -> Option<&'static str> {
     let act = fault.act;
-    let signal = first_signal(act).or((act == Act::Restart).then_some(Signal::Stop));
+    let signal = injection_signal(act).or((act == FaultKind::Restart).then_some(Signal::Stop));
     let lacks = |it| signal == Some(it) && has.missing_signals.contains(&it);
     let reasons = [
         (
@@ -47,7 +52,7 @@ fn unsupported_action(
             "this system does not support network fault injection",
         ),
         (
-            act.is_of_the_disk() && !has.disk_faults,
+            act.is_disk_fault() && !has.disk_faults,
             "this system does not support disk fault injection",
         ),
         (lacks(Signal::Stop), "the cluster description has no `stop` command"),
@@ -57,32 +62,32 @@ fn unsupported_action(
             "`during` requires a mode switch; add a fault with switch = \"mode\"",
         ),
         (
-            matches!(act, Act::Replace | Act::Switch) && system.mode().is_none(),
+            matches!(act, FaultKind::Replace | FaultKind::Switch) && system.mode().is_none(),
             "broker replacement and mode switching are only supported for Janus clusters",
         ),
         (
-            act == Act::Replace && experiment.needs_proxies(),
+            act == FaultKind::Replace && experiment.needs_proxies(),
             "broker replacement cannot be combined with network faults; use separate experiments",
         ),
         (
-            matches!(act, Act::Cut(_)) && fault.whom.contains(&FaultTarget::All),
+            matches!(act, FaultKind::Cut(_)) && fault.whom.contains(&FaultTarget::All),
             "cut = \"all\" leaves no server on the other side; name one side of the partition",
         ),
         (
-            matches!(act, Act::Clock { .. }) && system.description().is_some(),
+            matches!(act, FaultKind::Clock { .. }) && system.description().is_some(),
             "this system does not support clock skew",
         ),
     ];
     reasons.into_iter().find(|(applies, _)| *applies).map(|(_, reason)| reason)
 }
 
-fn missing_target(
+fn missing_target_reason(
     has: &Capabilities,
     experiment: &Experiment,
     target: FaultTarget,
 ) -> Option<&'static str> {
     let load = &experiment.load;
-    let adds_brokers = experiment.faults.iter().any(|it| it.act == Act::Replace);
+    let adds_brokers = experiment.faults.iter().any(|it| it.act == FaultKind::Replace);
     let is_replicated = load.replication_factor.map_or(has.brokers.len() > 1, |it| it > 1);
     let has_application = !experiment.application.command.is_empty();
     Some(match target {
@@ -104,7 +109,7 @@ fn missing_target(
         }
         FaultTarget::StandbyController if has.controllers < 2 => "this system has none",
         FaultTarget::ZooKeeperFollower if has.zookeepers == 1 => "the ensemble has one server",
-        _ if target.is_of_the_ensemble() && has.zookeepers == 0 => {
+        _ if target.requires_zookeeper() && has.zookeepers == 0 => {
             "this system has no ZooKeeper servers"
         }
         _ => return None,

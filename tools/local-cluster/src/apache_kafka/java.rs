@@ -49,8 +49,7 @@ pub(super) const LOGGING: [(&str, &str, &str); 2] = [
 /// A program and its arguments.
 pub(super) type CommandLine = (PathBuf, Vec<String>);
 
-/// The command line that starts a server.
-pub(super) fn server(options: &KafkaOptions, id: ServerId, folder: &Path) -> CommandLine {
+pub(super) fn server_command(options: &KafkaOptions, id: ServerId, folder: &Path) -> CommandLine {
     let (class, shipped_mb, small_mb) = match id.role {
         Role::Broker | Role::Controller => ("kafka.Kafka", 1024, 256),
         Role::ZooKeeper => ("org.apache.zookeeper.server.quorum.QuorumPeerMain", 512, 128),
@@ -61,27 +60,27 @@ pub(super) fn server(options: &KafkaOptions, id: ServerId, folder: &Path) -> Com
     };
     let flags: &[&str] = if options.small { &SMALL } else { &SHIPPED };
     let flags = heap.into_iter().chain(flags.iter().map(ToString::to_string)).collect();
-    let file = id.properties(folder).display().to_string();
-    java(options, flags, id, folder, &[class, &file])
+    let file = id.properties_path(folder).display().to_string();
+    java_command(options, flags, id, folder, &[class, &file])
 }
 
 /// The command line that formats a server's directory. The tool is short-lived, so it gets a small
 /// JVM.
-pub(super) fn format(
+pub(super) fn format_command(
     options: &KafkaOptions,
     id: ServerId,
     folder: &Path,
     cluster_id: &str,
 ) -> CommandLine {
     let flags = ["-Xmx128m"].iter().chain(&SMALL).map(ToString::to_string).collect();
-    let file = id.properties(folder).display().to_string();
+    let file = id.properties_path(folder).display().to_string();
     // Join the option and its value with `=`, because a cluster ID may begin with a dash.
     let id_option = format!("--cluster-id={cluster_id}");
     let words = [STORAGE_TOOL, "format", &id_option, "--config", &file];
-    java(options, flags, id, folder, &words)
+    java_command(options, flags, id, folder, &words)
 }
 
-/// Moves the storage tool's arguments, built by [`format()`], into a private file, because every
+/// Moves the storage tool's arguments, built by [`format_command()`], into a private file, because every
 /// local user can read a command line. The main class moves into the file too, because Java does
 /// not expand an `@FILE` argument that follows it.
 pub(super) fn hide_arguments(arguments: &mut Vec<String>, file: &Path) -> anyhow::Result<()> {
@@ -93,7 +92,7 @@ pub(super) fn hide_arguments(arguments: &mut Vec<String>, file: &Path) -> anyhow
     Ok(())
 }
 
-fn java(
+fn java_command(
     options: &KafkaOptions,
     flags: Vec<String>,
     id: ServerId,
@@ -107,7 +106,7 @@ fn java(
     line.push(java.display().to_string());
     line.extend(flags);
     for (property, file, _) in LOGGING {
-        line.push(format!("-D{property}=file:{}", id.folder(folder).join(file).display()));
+        line.push(format!("-D{property}=file:{}", id.directory(folder).join(file).display()));
     }
     line.extend(["-cp".to_owned(), options.home.join("libs/*").display().to_string()]);
     line.extend(words.iter().map(ToString::to_string));
@@ -131,7 +130,7 @@ mod tests {
     use crate::KafkaRelease;
 
     #[test]
-    fn the_version_is_the_brokers_jars() {
+    fn the_version_comes_from_the_broker_jar_name() {
         let home = tempfile::tempdir().unwrap();
         let libs = home.path().join("libs");
         std::fs::create_dir(&libs).unwrap();
@@ -149,10 +148,10 @@ mod tests {
     }
 
     #[test]
-    fn a_launcher_stands_before_java() {
+    fn a_launcher_precedes_java_on_the_command_line() {
         let mut options = KafkaOptions::new(KafkaRelease::Kafka43);
         options.launcher = vec!["ip".into(), "netns".into()];
-        let (program, arguments) = server(&options, ServerId::broker(1), Path::new("/f"));
+        let (program, arguments) = server_command(&options, ServerId::broker(1), Path::new("/f"));
         assert_eq!(program, Path::new("ip"));
         assert_eq!(arguments[0], "netns");
         assert!(arguments[1].ends_with("java"), "{arguments:?}");

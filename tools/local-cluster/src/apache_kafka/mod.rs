@@ -17,9 +17,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
-use crate::disk::BadDisk;
+use crate::disk::FaultyDisk;
 use crate::network::Network;
-use crate::ports::{self, Claims, Sizes};
+use crate::ports::{self, PortReservations, ServerCounts};
 use crate::preload::{self, WallClock};
 use crate::process::{Process, Signal};
 use crate::secure::{SecurityFiles, scram_argument, write_private};
@@ -86,7 +86,7 @@ pub struct KafkaCluster {
     servers: Vec<Server>,
     credentials: Credentials,
     /// Reserves the ports, including those of stopped servers.
-    _claims: Claims,
+    _claims: PortReservations,
 }
 
 impl KafkaRelease {
@@ -152,7 +152,7 @@ impl KafkaOptions {
 
 impl KafkaCluster {
     /// Creates a cluster in an empty or missing directory, without starting it.
-    pub async fn make(folder: &Path, options: KafkaOptions) -> Result<Self> {
+    pub async fn create(folder: &Path, options: KafkaOptions) -> Result<Self> {
         let version = options.version()?;
         let (controllers, zookeepers) = match options.release {
             KafkaRelease::Kafka43 | KafkaRelease::Kafka44 => (options.coordinators, 0),
@@ -161,12 +161,12 @@ impl KafkaCluster {
             }
             KafkaRelease::Kafka39 => (0, options.coordinators),
         };
-        let sizes = Sizes { brokers: options.brokers, controllers, zookeepers };
+        let sizes = ServerCounts { brokers: options.brokers, controllers, zookeepers };
         let (servers, claims) =
             ports::choose(0, sizes).context("no free ports for Apache Kafka")?;
         let folder =
             std::path::absolute(folder).context("cannot determine the current directory")?;
-        let credentials = crate::secure::administrator(options.security.as_ref())?;
+        let credentials = crate::secure::admin_credentials(options.security.as_ref())?;
         let cluster = Self { options, version, folder, servers, credentials, _claims: claims };
         for server in &cluster.servers {
             cluster.write_files(server)?;
@@ -202,19 +202,18 @@ impl KafkaCluster {
         endpoints(self.of_role(Role::ZooKeeper))
     }
 
-    /// The path of a server's log file.
-    pub fn log(&self, id: ServerId) -> PathBuf {
-        id.log(&self.folder)
+    pub fn log_path(&self, id: ServerId) -> PathBuf {
+        id.log_path(&self.folder)
     }
 
     /// The handle that injects disk faults into a server. `None` if disk faults are not enabled.
-    pub fn bad_disk(&self, id: ServerId) -> Option<BadDisk> {
-        self.options.disk_faults.as_ref().map(|_| BadDisk::of(&id.folder(&self.folder)))
+    pub fn faulty_disk(&self, id: ServerId) -> Option<FaultyDisk> {
+        self.options.disk_faults.as_ref().map(|_| FaultyDisk::of(&id.directory(&self.folder)))
     }
 
     /// The handle that skews a server's wall clock. `None` if clock skew is not enabled.
     pub fn wall_clock(&self, id: ServerId) -> Option<WallClock> {
-        self.options.preload.as_ref().map(|_| WallClock::of(&id.folder(&self.folder)))
+        self.options.preload.as_ref().map(|_| WallClock::of(&id.directory(&self.folder)))
     }
 
     /// Makes the servers reach each other through `network` once they start. Requires
@@ -228,14 +227,14 @@ impl KafkaCluster {
         if self.server(id)?.is_alive() {
             return Ok(());
         }
-        let (program, arguments) = java::server(&self.options, id, &self.folder);
+        let (program, arguments) = java::server_command(&self.options, id, &self.folder);
         let KafkaOptions { preload, disk_faults, .. } = &self.options;
         let variables = preload::variables(
-            &id.folder(&self.folder),
+            &id.directory(&self.folder),
             preload.as_deref(),
             disk_faults.as_deref(),
         );
-        let process = Process::spawn(&program, arguments, variables, &[], &self.log(id));
+        let process = Process::spawn(&program, arguments, variables, &[], &self.log_path(id));
         let process = process.with_context(|| format!("cannot start {}", program.display()))?;
         let server = self.servers.iter_mut().find(|server| server.id == id);
         server.expect("it was there a moment ago").process = Some(process);
@@ -257,8 +256,8 @@ impl KafkaCluster {
         let brokers = started.iter().filter(|id| id.role == Role::Broker);
         let brokers: Vec<i32> = brokers.map(|id| id.id).collect();
         for id in started {
-            while !serves(self.server(id)?, &self.credentials, &brokers).await {
-                let told = tail::of_log(&self.log(id));
+            while !is_serving(self.server(id)?, &self.credentials, &brokers).await {
+                let told = tail::log_excerpt(&self.log_path(id));
                 if !self.server(id)?.is_alive() {
                     // Start the broker again if it exited with NodeExistsException. A restarted
                     // Kafka 3 broker does that until its previous ZooKeeper session has expired.
@@ -279,29 +278,29 @@ impl KafkaCluster {
 
     /// Sends SIGKILL and waits for the process to exit.
     pub async fn kill(&self, id: ServerId) -> Result<()> {
-        stop::kill(id, self.running(id)?).await
+        stop::kill(id, self.running_process(id)?).await
     }
 
     /// Sends SIGTERM. Returns false if the graceful shutdown timed out and the server was killed.
     pub async fn stop(&self, id: ServerId) -> Result<bool> {
-        stop::terminate(id, self.running(id)?, SHUTDOWN_TIMEOUT).await
+        stop::terminate(id, self.running_process(id)?, SHUTDOWN_TIMEOUT).await
     }
 
     /// Suspends the process with SIGSTOP.
     pub async fn pause(&self, id: ServerId) -> Result<()> {
-        self.running(id)?.pause().await.with_context(|| format!("cannot pause {id}"))
+        self.running_process(id)?.pause().await.with_context(|| format!("cannot pause {id}"))
     }
 
     /// Resumes the process with SIGCONT.
     pub async fn resume(&self, id: ServerId) -> Result<()> {
-        self.running(id)?.resume().await.with_context(|| format!("cannot resume {id}"))
+        self.running_process(id)?.resume().await.with_context(|| format!("cannot resume {id}"))
     }
 
     /// Returns the process of a server that is running or paused.
-    pub fn running(&self, id: ServerId) -> Result<&Process> {
+    pub fn running_process(&self, id: ServerId) -> Result<&Process> {
         let process = self.server(id)?.process.as_ref().filter(|process| process.is_alive());
         process.with_context(|| {
-            format!("Apache Kafka {id} is not running\n{}", tail::of_log(&self.log(id)))
+            format!("Apache Kafka {id} is not running\n{}", tail::log_excerpt(&self.log_path(id)))
         })
     }
 
@@ -315,13 +314,13 @@ impl KafkaCluster {
     }
 
     fn write_files(&self, server: &Server) -> Result<()> {
-        let folder = server.id.folder(&self.folder);
+        let folder = server.id.directory(&self.folder);
         let data = folder.join("data");
         fs::create_dir_all(&data).with_context(|| format!("cannot create {}", data.display()))?;
-        let settings = properties::of_server(server, self)?;
+        let settings = properties::server_properties(server, self)?;
         let settings =
             settings.iter().map(|(key, value)| config::property_line(key, value)).collect();
-        let mut files = vec![(server.id.properties(&self.folder), settings)];
+        let mut files = vec![(server.id.properties_path(&self.folder), settings)];
         files.extend(java::LOGGING.map(|(_, name, text)| (folder.join(name), text.to_owned())));
         if server.id.role == Role::ZooKeeper {
             files.push((data.join("myid"), format!("{}\n", server.id.id)));
@@ -336,7 +335,7 @@ impl KafkaCluster {
     async fn format(&self) -> Result<()> {
         let cluster_id = crate::format::random_cluster_id().to_string();
         let formats = self.servers.iter().map(|server| {
-            let line = java::format(&self.options, server.id, &self.folder, &cluster_id);
+            let line = java::format_command(&self.options, server.id, &self.folder, &cluster_id);
             async move {
                 let (program, mut arguments) = line;
                 if let Some(files) = &self.options.security {
@@ -346,7 +345,7 @@ impl KafkaCluster {
                             scram_argument(user, &files.admin_password()?),
                         ]);
                     }
-                    let file = server.id.folder(&self.folder).join("format.arguments");
+                    let file = server.id.directory(&self.folder).join("format.arguments");
                     java::hide_arguments(&mut arguments, &file)?;
                 }
                 let mut process = tokio::process::Command::new(&program);
@@ -385,10 +384,10 @@ impl Drop for KafkaCluster {
     }
 }
 
-async fn serves(server: &Server, credentials: &Credentials, brokers: &[i32]) -> bool {
+async fn is_serving(server: &Server, credentials: &Credentials, brokers: &[i32]) -> bool {
     let endpoint = server.endpoint();
     match server.id.role {
-        Role::ZooKeeper => zookeeper::part(&endpoint).await.is_some(),
+        Role::ZooKeeper => zookeeper::ensemble_role(&endpoint).await.is_some(),
         // Count an authentication error as ready: a secured controller's listener has no SASL, so
         // it rejects our login as soon as it is up.
         Role::Controller => matches!(
@@ -396,7 +395,9 @@ async fn serves(server: &Server, credentials: &Credentials, brokers: &[i32]) -> 
             Ok(_) | Err(ClientError::Authentication { .. })
         ),
         Role::Broker => match Connection::open(&endpoint, credentials, RESPONSE_TIMEOUT).await {
-            Ok(mut connection) => ready::knows(&mut connection, brokers).await.unwrap_or(false),
+            Ok(mut connection) => {
+                ready::sees_brokers_unfenced(&mut connection, brokers).await.unwrap_or(false)
+            }
             Err(_) => false,
         },
     }

@@ -8,10 +8,13 @@ use crate::secure::{MECHANISM, SecurityFiles, scram_login};
 use crate::state::{Role, Server, zookeeper_ports};
 
 /// The settings of a server, in the order in which they are written.
-pub(super) fn of_server(server: &Server, cluster: &KafkaCluster) -> Result<Vec<(String, String)>> {
-    let data = server.id.folder(&cluster.folder).join("data").display().to_string();
+pub(super) fn server_properties(
+    server: &Server,
+    cluster: &KafkaCluster,
+) -> Result<Vec<(String, String)>> {
+    let data = server.id.directory(&cluster.folder).join("data").display().to_string();
     let mut settings: Vec<(&str, String)> = match (server.id.role, cluster.options.release) {
-        (Role::ZooKeeper, _) => return Ok(of_zookeeper(server, cluster, data)),
+        (Role::ZooKeeper, _) => return Ok(zookeeper_properties(server, cluster, data)),
         (_, KafkaRelease::Kafka39) => vec![
             ("broker.id", server.id.id.to_string()),
             ("zookeeper.connect", cluster.zookeeper_connect()),
@@ -35,7 +38,7 @@ pub(super) fn of_server(server: &Server, cluster: &KafkaCluster) -> Result<Vec<(
         ("log.dirs", data),
     ]);
     if let Some(files) = &cluster.options.security {
-        settings.extend(security(files)?);
+        settings.extend(security_properties(files)?);
     }
     let settings = settings.into_iter().map(|(key, value)| (key.to_owned(), value));
     Ok(settings.chain(cluster.options.settings.iter().cloned()).collect())
@@ -44,7 +47,7 @@ pub(super) fn of_server(server: &Server, cluster: &KafkaCluster) -> Result<Vec<(
 /// The security settings for Apache Kafka: those of a secured Janus cluster, plus an inter-broker
 /// SCRAM login in place of Janus's shared cluster secret. If a key is repeated, its last value
 /// applies.
-fn security(files: &SecurityFiles) -> Result<Vec<(&'static str, String)>> {
+fn security_properties(files: &SecurityFiles) -> Result<Vec<(&'static str, String)>> {
     let login = scram_login("broker", &files.admin_password()?);
     let mut settings = files.local_settings();
     settings.extend([
@@ -64,7 +67,11 @@ fn voters(cluster: &KafkaCluster) -> String {
 }
 
 /// Kafka's standalone ZooKeeper configuration, plus the ensemble settings from ZooKeeper's guide.
-fn of_zookeeper(server: &Server, cluster: &KafkaCluster, data: String) -> Vec<(String, String)> {
+fn zookeeper_properties(
+    server: &Server,
+    cluster: &KafkaCluster,
+    data: String,
+) -> Vec<(String, String)> {
     let mut settings: Vec<(String, String)> = [
         ("dataDir", data.as_str()),
         ("clientPortAddress", "127.0.0.1"),

@@ -17,7 +17,7 @@ const HOSTS_MAX: usize = 100;
 
 /// The arguments of `janus deploy init`.
 #[derive(Debug)]
-pub struct Wanted {
+pub struct InitOptions {
     pub hosts: Vec<String>,
     /// The `broker.rack` of each host, or empty for no racks.
     pub racks: Vec<String>,
@@ -27,7 +27,7 @@ pub struct Wanted {
 
 /// The arguments of `janus deploy update`. `None` keeps the current value.
 #[derive(Debug, Default)]
-pub struct Changes {
+pub struct UpdateOptions {
     pub controller_hosts: Option<Vec<String>>,
     pub ensemble_hosts: Option<Vec<String>>,
     pub mode: Option<Mode>,
@@ -69,7 +69,7 @@ pub struct Deployment {
 }
 
 impl Deployment {
-    pub(super) fn new(hosts: Vec<Host>, wanted: &Wanted) -> Self {
+    pub(super) fn new(hosts: Vec<Host>, wanted: &InitOptions) -> Self {
         let controllers = if hosts.len() < 3 { 1 } else { 3 };
         let mode = wanted.mode.unwrap_or(Mode::Raft);
         let controller_hosts = spread_over_racks(&hosts, controllers);
@@ -90,7 +90,7 @@ impl Deployment {
 
     /// Validates a loaded `deployment.json`. Files from release 0.2.0 do not record which hosts run
     /// controllers and ZooKeeper, so these roles default to the first hosts in the list.
-    pub(super) fn loaded(mut self) -> Result<Self, Usage> {
+    pub(super) fn validate_loaded(mut self) -> Result<Self, Usage> {
         self.hosts.iter().try_for_each(|it| check_host(&it.name))?;
         if self.controller_hosts.is_empty() {
             self.controller_hosts = names(&self.hosts).into_iter().take(self.controllers).collect();
@@ -98,16 +98,16 @@ impl Deployment {
                 self.ensemble_hosts.clone_from(&self.controller_hosts);
             }
         }
-        self.known("controller_hosts", &self.controller_hosts)?;
-        self.known("ensemble_hosts", &self.ensemble_hosts)?;
+        self.resolve_host_names("controller_hosts", &self.controller_hosts)?;
+        self.resolve_host_names("ensemble_hosts", &self.ensemble_hosts)?;
         Ok(self)
     }
 
-    pub(super) fn extended(
+    pub(super) fn with_added_hosts(
         &self,
         directory: &Path,
         hosts: Vec<Host>,
-        wanted: &Wanted,
+        wanted: &InitOptions,
     ) -> Result<Self, Usage> {
         let difference = if !names(&hosts).starts_with(&names(&self.hosts)) {
             format!("the hosts {}, which must stay first", names(&self.hosts).join(","))
@@ -130,10 +130,10 @@ impl Deployment {
         )))
     }
 
-    pub(super) fn changed(&self, changes: Changes) -> Result<Self, Usage> {
+    pub(super) fn with_changes(&self, changes: UpdateOptions) -> Result<Self, Usage> {
         let mut next = Self { mode: changes.mode.unwrap_or(self.mode), ..self.clone() };
         if let Some(hosts) = &changes.controller_hosts {
-            next.controller_hosts = self.known("--controllers", hosts)?;
+            next.controller_hosts = self.resolve_host_names("--controllers", hosts)?;
             if !next.controller_hosts.iter().any(|it| self.controller_hosts.contains(it)) {
                 return Err(Usage::new(format!(
                     "--controllers must keep one of {}, or the new controllers would form an empty \
@@ -143,7 +143,7 @@ impl Deployment {
             }
         }
         if let Some(hosts) = &changes.ensemble_hosts {
-            next.ensemble_hosts = self.known("--ensemble", hosts)?;
+            next.ensemble_hosts = self.resolve_host_names("--ensemble", hosts)?;
         }
         if next.ensemble_hosts != self.ensemble_hosts {
             if (self.mode, next.mode) == (Mode::ZooKeeper, Mode::ZooKeeper) {
@@ -172,13 +172,13 @@ impl Deployment {
     }
 
     /// The hosts with these names, and their indexes.
-    pub(super) fn select(&self, names: &[String]) -> Vec<(usize, &Host)> {
+    pub(super) fn select_hosts(&self, names: &[String]) -> Vec<(usize, &Host)> {
         self.hosts.iter().enumerate().filter(|(_, it)| names.contains(&it.name)).collect()
     }
 
     /// Returns warnings if losing one host or rack would stop the controller quorum or the
     /// ZooKeeper ensemble.
-    pub(super) fn weaknesses(&self) -> Vec<String> {
+    pub(super) fn redundancy_warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         if self.controller_hosts.len() < 3 {
             warnings.push(match self.hosts.len() {
@@ -191,7 +191,7 @@ impl Deployment {
             [("controllers", &self.controller_hosts), ("ZooKeeper servers", &self.ensemble_hosts)]
         {
             let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-            for rack in self.select(names).into_iter().filter_map(|it| it.1.rack.as_deref()) {
+            for rack in self.select_hosts(names).into_iter().filter_map(|it| it.1.rack.as_deref()) {
                 *counts.entry(rack).or_default() += 1;
             }
             let all = names.len();
@@ -228,7 +228,7 @@ impl Deployment {
             ));
         }
         let running = Vec::from_iter(status.controllers.iter().map(|it| it.id as usize));
-        let described = self.select(&self.controller_hosts).into_iter();
+        let described = self.select_hosts(&self.controller_hosts).into_iter();
         let described = Vec::from_iter(described.map(|(index, _)| FIRST_CONTROLLER_ID + index));
         if running != described {
             differences.push(format!(
@@ -240,7 +240,7 @@ impl Deployment {
     }
 
     /// Sorts the host names in `wanted` into deployment order. Rejects unknown or repeated names.
-    fn known(&self, flag: &str, wanted: &[String]) -> Result<Vec<String>, Usage> {
+    fn resolve_host_names(&self, flag: &str, wanted: &[String]) -> Result<Vec<String>, Usage> {
         let all = names(&self.hosts);
         if let Some(unknown) = wanted.iter().find(|it| !all.contains(it)) {
             return Err(Usage::new(format!(
@@ -269,7 +269,7 @@ fn spread_over_racks(hosts: &[Host], count: usize) -> Vec<String> {
     chosen.into_iter().map(|at| hosts[at].name.clone()).collect()
 }
 
-impl Wanted {
+impl InitOptions {
     pub(super) fn checked_hosts(&self) -> Result<Vec<Host>, Usage> {
         let mut seen = BTreeSet::new();
         for host in &self.hosts {

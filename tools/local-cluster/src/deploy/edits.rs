@@ -22,7 +22,7 @@ pub(super) const IDENTITY: [&str; 4] =
     ["node.id", "broker.id", "broker.rack", "advertised.listeners"];
 
 /// An existing host's properties file, with generated settings and operator edits merged.
-pub(super) struct Merged<'a> {
+pub(super) struct MergedFile<'a> {
     pub host: &'a str,
     pub file: PropertiesFile,
     pub generated: PropertiesFile,
@@ -61,7 +61,7 @@ fn entries(list: Option<&str>) -> impl Iterator<Item = &str> {
     list.unwrap_or_default().split(',').map(str::trim).filter(|it| !it.is_empty())
 }
 
-impl Merged<'_> {
+impl MergedFile<'_> {
     /// Rejects a setting that appears with different units, such as `.hours` and `.ms`, in a host's
     /// file and in the shared `cluster.properties`. Otherwise the precedence of the units would
     /// decide which value applies.
@@ -92,8 +92,7 @@ impl Merged<'_> {
         keys.filter(|key| self.file.get(key) != self.generated.get(key))
     }
 
-    /// Whether the value of `key` contains this host's name.
-    fn names_itself(&self, key: &str) -> bool {
+    fn contains_own_host_name(&self, key: &str) -> bool {
         let is_separator = |it: char| !it.is_alphanumeric() && !".-_".contains(it);
         self.file.get(key).is_some_and(|value| {
             value.contains(&format!("[{}]", self.host))
@@ -105,9 +104,9 @@ impl Merged<'_> {
 /// Copies into a new server's `file` the operator's edits that all existing servers of the same
 /// role share. Returns the edited keys that were not copied. Fails if leaving one out could lose
 /// data or weaken security.
-pub(super) fn inherit<'a>(
+pub(super) fn inherit_edits<'a>(
     file: &mut PropertiesFile,
-    others: &'a [Merged<'_>],
+    others: &'a [MergedFile<'_>],
     shared: &PropertiesFile,
 ) -> Result<Vec<&'a str>, Usage> {
     let mut omitted = Vec::new();
@@ -117,7 +116,7 @@ pub(super) fn inherit<'a>(
         let is_own = IDENTITY.contains(&key)
             || (!is_compared
                 && !TOPOLOGY.contains(&key)
-                && others.iter().all(|it| it.names_itself(key)));
+                && others.iter().all(|it| it.contains_own_host_name(key)));
         if is_common && !is_own {
             file.copy_key(key, &others[0].file);
         } else if is_compared && shared.get(key).is_none() {

@@ -17,7 +17,7 @@ const ZOOKEEPER_UNIT: &str = include_str!("../../../../deploy/systemd/zookeeper.
 const SYSCTL: &str = include_str!("../../../../deploy/sysctl/janus.conf");
 
 impl Host {
-    fn at(&self, port: u16) -> String {
+    fn endpoint(&self, port: u16) -> String {
         match self.name.contains(':') {
             true => format!("[{}]:{port}", self.name),
             false => format!("{}:{port}", self.name),
@@ -28,13 +28,14 @@ impl Host {
 impl Deployment {
     /// `HOST:PORT,...` of the brokers.
     pub fn bootstrap(&self) -> String {
-        Vec::from_iter(self.hosts.iter().map(|it| it.at(9092))).join(",")
+        Vec::from_iter(self.hosts.iter().map(|it| it.endpoint(9092))).join(",")
     }
 
     /// `ID@HOST:PORT,...` of the controllers.
     pub fn voters(&self) -> String {
-        let hosts = self.select(&self.controller_hosts).into_iter();
-        let voters = hosts.map(|(at, it)| format!("{}@{}", FIRST_CONTROLLER_ID + at, it.at(9093)));
+        let hosts = self.select_hosts(&self.controller_hosts).into_iter();
+        let voters =
+            hosts.map(|(at, it)| format!("{}@{}", FIRST_CONTROLLER_ID + at, it.endpoint(9093)));
         Vec::from_iter(voters).join(",")
     }
 
@@ -44,7 +45,7 @@ impl Deployment {
     }
 
     fn endpoints(&self, names: &[String], port: u16) -> String {
-        Vec::from_iter(self.select(names).iter().map(|(_, it)| it.at(port))).join(",")
+        Vec::from_iter(self.select_hosts(names).iter().map(|(_, it)| it.endpoint(port))).join(",")
     }
 
     /// The content of the file `name` of the host at `index`.
@@ -60,26 +61,26 @@ impl Deployment {
             ("start", START.to_owned()),
             ("cluster-id", format!("{}\n", self.cluster_id)),
             ("sysctl.conf", SYSCTL.to_owned()),
-            ("broker.properties", self.broker(index)),
+            ("broker.properties", self.broker_properties(index)),
             ("janus-broker.service", BROKER_UNIT.to_owned()),
         ];
         if self.controller_hosts.contains(&host.name) {
-            files.push(("controller.properties", self.controller(index)));
+            files.push(("controller.properties", self.controller_properties(index)));
             files.push(("janus-controller.service", CONTROLLER_UNIT.to_owned()));
         }
         if self.ensemble_hosts.contains(&host.name) {
-            files.extend(self.zookeeper(index));
+            files.extend(self.zookeeper_files(index));
             files.push(("find-zookeeper", FIND_ZOOKEEPER.to_owned()));
             files.extend(LOGGING.map(|(name, text)| (name, text.to_owned())));
         }
         files
     }
 
-    fn broker(&self, index: usize) -> String {
+    fn broker_properties(&self, index: usize) -> String {
         let (host, id) = (&self.hosts[index], index + 1);
         let clients = if self.secure { "CLIENT" } else { "PLAINTEXT" };
         let rack = host.rack.as_ref().map(|it| format!("broker.rack={it}\n")).unwrap_or_default();
-        let (replicas, min_isr) = self.replication();
+        let (replicas, min_isr) = self.replicas_and_min_isr();
         format!(
             "# Broker {id} on {}. This file is the same in both modes.\n\
              node.id={id}\n{rack}log.dirs=/var/lib/janus/broker\n\n\
@@ -91,13 +92,13 @@ impl Deployment {
              transaction.state.log.replication.factor={replicas}\n\
              transaction.state.log.min.isr={min_isr}\n\n{}",
             host.name,
-            host.at(9092),
-            host.at(9094),
-            self.shared(Role::Broker)
+            host.endpoint(9092),
+            host.endpoint(9094),
+            self.shared_properties(Role::Broker)
         )
     }
 
-    fn controller(&self, index: usize) -> String {
+    fn controller_properties(&self, index: usize) -> String {
         let (host, id) = (&self.hosts[index], FIRST_CONTROLLER_ID + index);
         let store = match self.mode {
             Mode::Raft => format!("controller.quorum.voters={}", self.voters()),
@@ -121,13 +122,13 @@ impl Deployment {
              controller.quorum.election.timeout.ms=500\n\
              zookeeper.session.timeout.ms=2500\n\n{}",
             host.name,
-            host.at(9093),
-            self.shared(Role::Controller)
+            host.endpoint(9093),
+            self.shared_properties(Role::Controller)
         )
     }
 
     /// The settings that brokers and controllers must agree on.
-    fn shared(&self, role: Role) -> String {
+    fn shared_properties(&self, role: Role) -> String {
         let mut security = match self.secure {
             true => server_settings(Path::new(INSTALL_DIRECTORY)),
             false => vec![("inter.broker.listener.name", "REPLICATION".to_owned())],
@@ -141,7 +142,7 @@ impl Deployment {
         security.retain(|(key, _)| needs_security_key(key, role));
         let security: String =
             security.iter().flat_map(|(key, value)| [*key, "=", value, "\n"]).collect();
-        let (replicas, min_isr) = self.replication();
+        let (replicas, min_isr) = self.replicas_and_min_isr();
         format!(
             "# Keep the rest the same on all brokers and controllers.\n\
              controller.quorum.bootstrap.servers={}\n\
@@ -152,14 +153,16 @@ impl Deployment {
         )
     }
 
-    fn replication(&self) -> (usize, usize) {
+    fn replicas_and_min_isr(&self) -> (usize, usize) {
         (self.controllers, self.controllers / 2 + 1)
     }
 
-    fn zookeeper(&self, index: usize) -> [(&'static str, String); 3] {
-        let servers = self.select(&self.ensemble_hosts).into_iter().map(|(at, it)| (at + 1, it));
+    fn zookeeper_files(&self, index: usize) -> [(&'static str, String); 3] {
         let servers =
-            Vec::from_iter(servers.map(|(id, it)| format!("server.{id}={}:3888\n", it.at(2888))));
+            self.select_hosts(&self.ensemble_hosts).into_iter().map(|(at, it)| (at + 1, it));
+        let servers = Vec::from_iter(
+            servers.map(|(id, it)| format!("server.{id}={}:3888\n", it.endpoint(2888))),
+        );
         let (config, mut unit) = (
             ZOO_CFG.to_owned() + "\n" + &servers.concat() + &self.zookeeper_logins,
             ZOOKEEPER_UNIT.to_owned(),

@@ -25,9 +25,9 @@ use anyhow::{Context, Result};
 
 use crate::Usage;
 use crate::secure::{
-    Certificates, SecurityFiles, ZOOKEEPER_JAAS, keep, random_secret, write_private,
+    CertificateOptions, SecurityFiles, ZOOKEEPER_JAAS, random_secret, read_or_create, write_private,
 };
-pub use description::{Changes, Deployment, Host, Wanted};
+pub use description::{Deployment, Host, InitOptions, UpdateOptions};
 use edits::SHARED_FILE;
 use plan::Plan;
 
@@ -51,10 +51,12 @@ janus.healing.enable=true
 
 impl Deployment {
     /// Creates a deployment in `directory`, or adds hosts to it.
-    pub fn write(directory: &Path, wanted: Wanted) -> Result<Self> {
+    pub fn write(directory: &Path, wanted: InitOptions) -> Result<Self> {
         let hosts = wanted.checked_hosts()?;
         match Self::read(directory)? {
-            Some(known) => known.extended(directory, hosts, &wanted)?.save(directory, &known),
+            Some(known) => {
+                known.with_added_hosts(directory, hosts, &wanted)?.save(directory, &known)
+            }
             None => {
                 let new = Self::new(hosts, &wanted);
                 new.write_manifest(directory)?;
@@ -69,13 +71,13 @@ impl Deployment {
     }
 
     /// Applies `changes` to the `deployment.json` in `directory`, and updates all hosts' files.
-    pub fn update(directory: &Path, changes: Changes) -> Result<Self> {
+    pub fn update(directory: &Path, changes: UpdateOptions) -> Result<Self> {
         let known = directory.join(MANIFEST).exists().then(|| Self::read(directory));
         let known = known.transpose()?.flatten().ok_or_else(|| {
             let directory = directory.display();
             Usage::new(format!("{directory} has no {MANIFEST}; `janus deploy init` creates one"))
         })?;
-        known.changed(changes)?.save(directory, &known)
+        known.with_changes(changes)?.save(directory, &known)
     }
 
     fn save(&self, directory: &Path, previous: &Self) -> Result<Self> {
@@ -91,7 +93,7 @@ impl Deployment {
             write_private(&directory.join(SHARED_FILE), SHARED_HEADER)?;
         }
         self.write_manifest(directory)?;
-        let warnings = [plan.warnings, self.weaknesses()].concat();
+        let warnings = [plan.warnings, self.redundancy_warnings()].concat();
         Ok(Self { warnings, changed_hosts, ..self.clone() })
     }
 
@@ -106,15 +108,15 @@ impl Deployment {
 
     /// Creates any missing credentials.
     fn write_credentials(&self, directory: &Path) -> Result<Option<SecurityFiles>> {
-        let secret = keep(&directory.join("secret"), &random_secret())?;
+        let secret = read_or_create(&directory.join("secret"), &random_secret())?;
         let hosts = description::names(&self.hosts);
         for host in &hosts {
-            keep(&directory.join("hosts").join(host).join("secret"), &secret)?;
+            read_or_create(&directory.join("hosts").join(host).join("secret"), &secret)?;
         }
         if !self.secure {
             return Ok(None);
         }
-        let certificates = Certificates {
+        let certificates = CertificateOptions {
             hosts: &hosts,
             install_directory: Some(Path::new(INSTALL_DIRECTORY)),
             days: CERTIFICATE_DAYS,
@@ -138,7 +140,11 @@ impl Deployment {
         if path.exists() {
             let corrupt = || format!("{} is corrupt", path.display());
             let parsed: Self = serde_json::from_str(&text::read(&path)?).with_context(corrupt)?;
-            return parsed.loaded().with_context(corrupt)?.with_credentials(directory).map(Some);
+            return parsed
+                .validate_loaded()
+                .with_context(corrupt)?
+                .with_credentials(directory)
+                .map(Some);
         }
         if fs::read_dir(directory).is_ok_and(|mut it| it.next().is_some()) {
             let reason = format!(

@@ -8,7 +8,7 @@ use client::words::list;
 use config::{PropertiesFile, Settings};
 
 use super::description::Deployment;
-use super::edits::{self, IDENTITY, Merged, SHARED_FILE, TOPOLOGY};
+use super::edits::{self, IDENTITY, MergedFile, SHARED_FILE, TOPOLOGY};
 use crate::properties::applies;
 use crate::secure::write_private;
 use crate::{Role, Usage};
@@ -39,10 +39,10 @@ impl<'a> Plan<'a> {
         let (shared, warnings) = read_shared(&directory.join(SHARED_FILE))?;
         let mut plan = Self { directory, previous, next, shared, writes: Vec::new(), warnings };
         for (role, name) in SERVER_FILES {
-            plan.server_files(role, name)?;
+            plan.plan_server_files(role, name)?;
         }
         for index in 0..next.hosts.len() {
-            plan.other_files(index)?;
+            plan.plan_other_files(index)?;
         }
         Ok(plan)
     }
@@ -63,7 +63,7 @@ impl<'a> Plan<'a> {
         Ok(changed.map(|(_, host)| host.name.clone()).collect())
     }
 
-    fn server_files(&mut self, role: Role, name: &str) -> Result<()> {
+    fn plan_server_files(&mut self, role: Role, name: &str) -> Result<()> {
         let (next, mut existing, mut new) = (self.next, Vec::new(), Vec::new());
         for (index, host) in next.hosts.iter().enumerate() {
             let Some(template) = next.file(index, name) else { continue };
@@ -85,7 +85,7 @@ impl<'a> Plan<'a> {
                 self.write_server_file(&path, &file)?;
             }
             self.set_baseline(index, name, generated.to_string())?;
-            let merged = Merged { host: &host.name, file, generated };
+            let merged = MergedFile { host: &host.name, file, generated };
             merged.check_units(&self.shared)?;
             let overrides = merged.overrides(&self.shared);
             if !overrides.is_empty() {
@@ -96,7 +96,7 @@ impl<'a> Plan<'a> {
         }
         for (index, generated) in new {
             let (path, mut file) = (self.path("hosts", index, name), generated.clone());
-            let omitted = edits::inherit(&mut file, &existing, &self.shared)?;
+            let omitted = edits::inherit_edits(&mut file, &existing, &self.shared)?;
             if !omitted.is_empty() {
                 let (path, keys) = (path.display(), list(omitted));
                 self.warnings.push(format!("check {path}: other hosts have their own {keys}"));
@@ -136,7 +136,7 @@ impl<'a> Plan<'a> {
         Ok(())
     }
 
-    fn other_files(&mut self, index: usize) -> Result<()> {
+    fn plan_other_files(&mut self, index: usize) -> Result<()> {
         let files = self.next.files(index).into_iter();
         for (name, generated) in files.filter(|it| SERVER_FILES.iter().all(|own| own.1 != it.0)) {
             let (path, baseline) = (self.path("hosts", index, name), self.baseline(index, name)?);
@@ -148,7 +148,7 @@ impl<'a> Plan<'a> {
                     if ["start", "find-zookeeper"].contains(&name)
                         && !self.path(BASELINES, index, name).exists() =>
                 {
-                    self.save(index, name, own);
+                    self.plan_backup(index, name, own);
                     Some(generated.clone())
                 }
                 Some(own) if Some(&own) == baseline.as_ref() => Some(generated.clone()),
@@ -176,7 +176,7 @@ impl<'a> Plan<'a> {
                 && let Some(own) = read(&path)?
             {
                 if Some(&own) != self.baseline(index, name)?.as_ref() {
-                    self.save(index, name, own);
+                    self.plan_backup(index, name, own);
                 }
                 self.writes.push((path, None));
             }
@@ -185,7 +185,7 @@ impl<'a> Plan<'a> {
     }
 
     /// Plans a backup, `NAME.old`, of a file that the operator may have edited.
-    fn save(&mut self, index: usize, name: &str, text: String) {
+    fn plan_backup(&mut self, index: usize, name: &str, text: String) {
         let path = self.path("hosts", index, &format!("{name}.old"));
         self.warnings.push(format!("the previous {name} is now {}", path.display()));
         self.writes.push((path, Some(text)));

@@ -1,12 +1,17 @@
 //! Tests of the generated deployment.
 
-use config::{Role, Server};
+use config::{Role, ServerConfig};
 
 use super::*;
 use crate::Mode;
 
-fn wanted(hosts: &str, mode: Option<Mode>, secure: bool) -> Wanted {
-    Wanted { hosts: hosts.split(',').map(Into::into).collect(), racks: Vec::new(), mode, secure }
+fn init_options(hosts: &str, mode: Option<Mode>, secure: bool) -> InitOptions {
+    InitOptions {
+        hosts: hosts.split(',').map(Into::into).collect(),
+        racks: Vec::new(),
+        mode,
+        secure,
+    }
 }
 
 #[test]
@@ -15,14 +20,17 @@ fn every_server_accepts_its_file_without_a_warning() {
         [Mode::Raft, Mode::ZooKeeper].into_iter().flat_map(|it| [(it, false), (it, true)])
     {
         let directory = tempfile::tempdir().unwrap();
-        Deployment::write(directory.path(), wanted("a,2001:db8::2,192.0.2.3", Some(mode), secure))
-            .unwrap();
+        Deployment::write(
+            directory.path(),
+            init_options("a,2001:db8::2,192.0.2.3", Some(mode), secure),
+        )
+        .unwrap();
         let own = directory.path().join("hosts/2001:db8::2");
         let secret = [format!("janus.cluster.secret.file={}", own.join("secret").display())];
         for (role, name, id) in [(Role::Broker, "broker", 2), (Role::Controller, "controller", 102)]
         {
             let path = own.join(format!("{name}.properties"));
-            let server = Server::load(role, &path, &secret, std::iter::empty()).unwrap();
+            let server = ServerConfig::load(role, &path, &secret, std::iter::empty()).unwrap();
             assert_eq!(server.settings.warnings(), [""; 0]);
             assert_eq!(server.settings.node_id(), id);
             assert_eq!(server.listeners.listeners[0].advertised_host, "2001:db8::2");
@@ -34,22 +42,22 @@ fn every_server_accepts_its_file_without_a_warning() {
 fn a_second_run_only_adds_hosts_and_another_directory_is_another_cluster() {
     let (one, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let read = |name: &str| fs::read_to_string(one.path().join(name)).unwrap();
-    let first = Deployment::write(one.path(), wanted("a,b,c", None, true)).unwrap();
+    let first = Deployment::write(one.path(), init_options("a,b,c", None, true)).unwrap();
     fs::write(one.path().join("hosts/a/broker.properties"), "edited").unwrap();
-    Deployment::write(one.path(), wanted("a,b,c,d", None, false)).unwrap();
+    Deployment::write(one.path(), init_options("a,b,c,d", None, false)).unwrap();
     assert_eq!(read("hosts/a/broker.properties"), "edited");
     assert_eq!(read("hosts/d/cluster-id").trim(), first.cluster_id);
     assert_eq!(read("hosts/d/secret"), read("hosts/a/secret"));
     assert!(read("hosts/d/broker.properties").contains("CLIENT://d:9092"));
     assert!(!one.path().join("hosts/d/controller.properties").exists());
     for wrong in [
-        wanted("d", None, false),
-        wanted("b,a,c,d", None, false),
-        wanted("a,b,c,d", Some(Mode::ZooKeeper), false),
+        init_options("d", None, false),
+        init_options("b,a,c,d", None, false),
+        init_options("a,b,c,d", Some(Mode::ZooKeeper), false),
     ] {
         assert!(Deployment::write(one.path(), wrong).unwrap_err().is::<Usage>());
     }
-    let second = Deployment::write(other.path(), wanted("a,b,c", None, false)).unwrap();
+    let second = Deployment::write(other.path(), init_options("a,b,c", None, false)).unwrap();
     assert_ne!(second.cluster_id, first.cluster_id);
 }
 
@@ -57,19 +65,19 @@ fn a_second_run_only_adds_hosts_and_another_directory_is_another_cluster() {
 fn invalid_hosts_write_nothing() {
     let directory = tempfile::tempdir().unwrap();
     for hosts in ["a,A,b", "a:9092", "a,,b", "../a", "localhost,b,c", "0.0.0.0"] {
-        let error = Deployment::write(directory.path(), wanted(hosts, None, false)).unwrap_err();
+        let error =
+            Deployment::write(directory.path(), init_options(hosts, None, false)).unwrap_err();
         assert!(error.is::<Usage>(), "{hosts}");
     }
     assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
 }
 
-/// A deployment directory.
-struct Files(tempfile::TempDir);
+struct DeploymentDirectory(tempfile::TempDir);
 
-impl Files {
+impl DeploymentDirectory {
     fn new(hosts: &str, mode: Mode) -> Self {
         let files = Self(tempfile::tempdir().unwrap());
-        Deployment::write(files.0.path(), wanted(hosts, Some(mode), true)).unwrap();
+        Deployment::write(files.0.path(), init_options(hosts, Some(mode), true)).unwrap();
         files
     }
 
@@ -77,7 +85,7 @@ impl Files {
     /// manifest keys.
     fn downgraded(self) -> Self {
         self.write(SHARED_FILE, "");
-        self.update(Changes::default()).unwrap();
+        self.update(UpdateOptions::default()).unwrap();
         let mut manifest: serde_json::Value = serde_json::from_str(&self.read(MANIFEST)).unwrap();
         let released = ["cluster_id", "mode", "secure", "controllers", "hosts"];
         manifest.as_object_mut().unwrap().retain(|key, _| released.contains(&key.as_str()));
@@ -108,10 +116,10 @@ impl Files {
     }
 
     fn extend(&self, hosts: &str) -> Result<Deployment> {
-        Deployment::write(self.0.path(), wanted(hosts, None, false))
+        Deployment::write(self.0.path(), init_options(hosts, None, false))
     }
 
-    fn update(&self, changes: Changes) -> Result<Deployment> {
+    fn update(&self, changes: UpdateOptions) -> Result<Deployment> {
         Deployment::update(self.0.path(), changes)
     }
 }
@@ -124,9 +132,10 @@ fn hosts(names: &str) -> Option<Vec<String>> {
 
 #[test]
 fn a_new_host_gets_the_edits_that_all_hosts_share() {
-    for files in
-        [Files::new("a,b,c", Mode::Raft), Files::new("a,b,c", Mode::ZooKeeper).downgraded()]
-    {
+    for files in [
+        DeploymentDirectory::new("a,b,c", Mode::Raft),
+        DeploymentDirectory::new("a,b,c", Mode::ZooKeeper).downgraded(),
+    ] {
         for server in ["a/broker", "b/broker", "c/broker"] {
             files.append(server, "# Keep everything.\nlog.retention.hours = -1");
         }
@@ -145,7 +154,7 @@ fn a_new_host_gets_the_edits_that_all_hosts_share() {
 
 #[test]
 fn no_host_is_added_while_its_retention_is_ambiguous() {
-    let files = Files::new("a,b,c", Mode::Raft);
+    let files = DeploymentDirectory::new("a,b,c", Mode::Raft);
     files.append("b/broker", "log.retention.hours=-1");
     let error = files.extend("a,b,c,d").unwrap_err().to_string();
     assert!(error.contains("disagree on log.retention.hours, which is edited for b"), "{error}");
@@ -159,38 +168,39 @@ fn no_host_is_added_while_its_retention_is_ambiguous() {
 
 #[test]
 fn shared_settings_reach_the_roles_that_read_them_and_can_be_removed() {
-    let files = Files::new("a,b,c", Mode::Raft);
+    let files = DeploymentDirectory::new("a,b,c", Mode::Raft);
     let (initial, before) = (files.read(SHARED_FILE), files.read("hosts/c/broker.properties"));
     assert_eq!(
         ["c/broker", "c/controller"].map(|it| files.get(it, "janus.healing.enable")),
         ["true"; 2]
     );
     files.write(SHARED_FILE, "log.dirs=/data\ndelete.topic.enable=false\n");
-    assert_eq!(files.update(Changes::default()).unwrap().changed_hosts, ["a", "b", "c"]);
+    assert_eq!(files.update(UpdateOptions::default()).unwrap().changed_hosts, ["a", "b", "c"]);
     let both = |key| ["c/broker", "c/controller"].map(|it| files.get(it, key));
     assert_eq!(both("log.dirs"), ["/data", "/var/lib/janus/controller"]);
     assert_eq!(both("delete.topic.enable"), ["false"; 2]);
-    assert_eq!(files.update(Changes::default()).unwrap().changed_hosts, [""; 0]);
+    assert_eq!(files.update(UpdateOptions::default()).unwrap().changed_hosts, [""; 0]);
     for wrong in
         ["log.retention.hour=1", "node.id=7", "zookeeper.connect=a:1", "min.insync.replicas=4"]
     {
         files.write(SHARED_FILE, wrong);
-        assert!(files.update(Changes::default()).unwrap_err().is::<Usage>(), "{wrong}");
+        assert!(files.update(UpdateOptions::default()).unwrap_err().is::<Usage>(), "{wrong}");
         assert_eq!(files.get("a/broker", "log.dirs"), "/data");
     }
     files.write(SHARED_FILE, &initial);
-    files.update(Changes::default()).unwrap();
+    files.update(UpdateOptions::default()).unwrap();
     assert_eq!(files.read("hosts/c/broker.properties"), before);
 }
 
 #[test]
 fn all_files_follow_a_change_of_the_controllers() {
-    let files = Files::new("a,b,c,d", Mode::Raft).downgraded();
+    let files = DeploymentDirectory::new("a,b,c,d", Mode::Raft).downgraded();
     for server in ["a/controller", "b/controller", "c/controller"] {
         files.append(server, "num.partitions=6");
     }
-    let change =
-        |names| files.update(Changes { controller_hosts: hosts(names), ..Changes::default() });
+    let change = |names| {
+        files.update(UpdateOptions { controller_hosts: hosts(names), ..UpdateOptions::default() })
+    };
     for wrong in ["d", "b,c,x", "b,c,c"] {
         assert!(change(wrong).unwrap_err().is::<Usage>(), "{wrong}");
     }
@@ -210,10 +220,12 @@ fn all_files_follow_a_change_of_the_controllers() {
 
 #[test]
 fn a_raft_deployment_gets_an_ensemble_and_follows_both_switches() {
-    let files = Files::new("a,b,c", Mode::Raft);
-    let switch = |mode| files.update(Changes { mode: Some(mode), ..Changes::default() });
-    let ensemble =
-        |names| files.update(Changes { ensemble_hosts: hosts(names), ..Changes::default() });
+    let files = DeploymentDirectory::new("a,b,c", Mode::Raft);
+    let switch =
+        |mode| files.update(UpdateOptions { mode: Some(mode), ..UpdateOptions::default() });
+    let ensemble = |names| {
+        files.update(UpdateOptions { ensemble_hosts: hosts(names), ..UpdateOptions::default() })
+    };
     let store = || {
         ["controller.quorum.voters", "zookeeper.connect"].map(|it| files.get("b/controller", it))
     };
@@ -235,7 +247,10 @@ fn a_raft_deployment_gets_an_ensemble_and_follows_both_switches() {
 fn controllers_are_spread_over_racks_or_the_critical_rack_is_named() {
     let write = |racks| {
         let racks = hosts(racks).unwrap();
-        let wanted = Wanted { racks, ..wanted("h1,h2,h3,h4,h5,h6", Some(Mode::ZooKeeper), false) };
+        let wanted = InitOptions {
+            racks,
+            ..init_options("h1,h2,h3,h4,h5,h6", Some(Mode::ZooKeeper), false)
+        };
         Deployment::write(tempfile::tempdir().unwrap().path(), wanted).unwrap()
     };
     let spread = write("a,a,b,b,c,c");
@@ -247,19 +262,20 @@ fn controllers_are_spread_over_racks_or_the_critical_rack_is_named() {
 
 #[test]
 fn a_shared_setting_does_not_override_an_edit_by_its_unit() {
-    let files = Files::new("a,b,c", Mode::Raft);
+    let files = DeploymentDirectory::new("a,b,c", Mode::Raft);
     files.append("b/broker", "log.retention.hours=-1");
     files.write(SHARED_FILE, "log.retention.ms=1000");
-    let error = files.update(Changes::default()).unwrap_err().to_string();
+    let error = files.update(UpdateOptions::default()).unwrap_err().to_string();
     assert!(error.contains("host b sets log.retention.hours"), "{error}");
     assert_eq!(files.get("b/broker", "log.retention.ms"), "");
 }
 
 #[test]
 fn edited_controller_addresses_survive_a_change_of_the_controllers() {
-    let (files, name) = (Files::new("a,b,c,d", Mode::Raft), "hosts/b/broker.properties");
+    let (files, name) =
+        (DeploymentDirectory::new("a,b,c,d", Mode::Raft), "hosts/b/broker.properties");
     files.write(name, &files.read(name).replace(":9093", ":19093"));
-    let changes = Changes { controller_hosts: hosts("d,b,c"), ..Changes::default() };
+    let changes = UpdateOptions { controller_hosts: hosts("d,b,c"), ..UpdateOptions::default() };
     let warnings = files.update(changes).unwrap().warnings.concat();
     assert!(warnings.contains("keeps its own controller.quorum.bootstrap.servers"), "{warnings}");
     assert!(files.read(name).contains("c:19093"));

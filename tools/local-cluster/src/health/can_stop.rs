@@ -8,8 +8,8 @@ use metadata::can_stop::{Blocker, Redundancy};
 
 use super::model::assess;
 use super::observation::Observation;
-use super::quorum::Controllers;
-use super::{Contact, Subject};
+use super::quorum::QuorumAssessment;
+use super::{Reachability, Subject};
 use crate::Usage;
 use crate::state::{Role, ServerId};
 use crate::status::{BrokerState, ControllerRole, Status};
@@ -30,14 +30,14 @@ pub struct StopCheck {
 impl StopCheck {
     pub(super) fn of(seen: &Observation, server: ServerId, allow_downtime: bool) -> Result<Self> {
         let status = assess(seen);
-        if let Some(problem) = status.unreachable() {
+        if let Some(problem) = status.unreachable_error() {
             bail!("{problem}");
         }
         let mut unknown = Vec::new();
         let subjects = match server.role {
-            Role::Broker => partitions(seen, &status, server.id, &mut unknown),
-            Role::Controller => quorum(seen, &status, server.id, &mut unknown),
-            Role::ZooKeeper => ensemble(&status, server.id, &mut unknown),
+            Role::Broker => partition_memberships(seen, &status, server.id, &mut unknown),
+            Role::Controller => quorum_membership(seen, &status, server.id, &mut unknown),
+            Role::ZooKeeper => ensemble_membership(&status, server.id, &mut unknown),
         };
         if subjects.is_none() && unknown.is_empty() {
             let reason = format!("{server} does not exist; `janus status` lists the servers");
@@ -46,7 +46,7 @@ impl StopCheck {
         let checked =
             subjects.into_iter().flatten().map(|(name, it)| it.check(allow_downtime, name));
         let mut blockers: Vec<Blocker> = checked.flatten().collect();
-        let is_lacking = |it: &Blocker| !allow_downtime && it.redundancy.is_lacking();
+        let is_lacking = |it: &Blocker| !allow_downtime && it.redundancy.is_too_small();
         blockers.sort_by_key(|it| !is_lacking(it));
         let lacks_redundancy = blockers.first().is_some_and(is_lacking);
         let mut blockers: Vec<String> = blockers.iter().map(Blocker::to_string).collect();
@@ -74,9 +74,14 @@ impl StopCheck {
 
 /// The partitions or quorums that a server is part of, as (name, redundancy). `None` if the server
 /// is unknown.
-type Subjects = Option<Vec<(String, Redundancy)>>;
+type Memberships = Option<Vec<(String, Redundancy)>>;
 
-fn partitions(seen: &Observation, status: &Status, id: i32, unknown: &mut Vec<String>) -> Subjects {
+fn partition_memberships(
+    seen: &Observation,
+    status: &Status,
+    id: i32,
+    unknown: &mut Vec<String>,
+) -> Memberships {
     let Some(view) = &seen.view else {
         unknown.push("no server reported the partitions".into());
         return None;
@@ -85,7 +90,8 @@ fn partitions(seen: &Observation, status: &Status, id: i32, unknown: &mut Vec<St
     // Count only the other brokers that are alive, because a broker that has just died stays in the
     // ISRs until its session expires.
     let others = status.brokers.iter().filter(|it| it.id != id);
-    let alive = others.filter(|it| it.state == BrokerState::Running && !it.contact.is_lost());
+    let alive =
+        others.filter(|it| it.state == BrokerState::Running && !it.contact.is_unresponsive());
     let alive: BTreeSet<i32> = alive.map(|it| it.id).collect();
     let mut subjects = Vec::new();
     for partition in view.partitions.iter().filter(|it| it.isr.contains(&id)) {
@@ -102,26 +108,31 @@ fn partitions(seen: &Observation, status: &Status, id: i32, unknown: &mut Vec<St
     Some(subjects)
 }
 
-fn quorum(seen: &Observation, status: &Status, id: i32, unknown: &mut Vec<String>) -> Subjects {
+fn quorum_membership(
+    seen: &Observation,
+    status: &Status,
+    id: i32,
+    unknown: &mut Vec<String>,
+) -> Memberships {
     let unchecked = status.unchecked.iter().filter(|it| it.subject == Subject::Controllers);
     unknown.extend(unchecked.map(ToString::to_string));
     let own = status.controllers.iter().find(|it| it.id == id).filter(|_| unknown.is_empty())?;
-    if own.voter == Some(false) || own.contact == Contact::Refused {
+    if own.voter == Some(false) || own.contact == Reachability::Refused {
         return Some(Vec::new());
     }
     let others = status.controllers.iter().filter(|it| it.id != id && it.voter == Some(true));
     let remaining = others
         .filter(|it| matches!(it.role, ControllerRole::Active | ControllerRole::Standby))
-        .filter(|it| it.in_contact == Some(true) && !it.contact.is_lost())
+        .filter(|it| it.in_contact == Some(true) && !it.contact.is_unresponsive())
         .count();
     let redundancy = match status.mode.as_deref() {
         Some("zookeeper") => Redundancy::of_standbys(status.controllers.len(), remaining),
-        _ => Redundancy::of_raft(Controllers::of(seen).seats.len(), remaining),
+        _ => Redundancy::of_raft(QuorumAssessment::of(seen).seats.len(), remaining),
     };
     Some(vec![("the controller quorum".into(), redundancy)])
 }
 
-fn ensemble(status: &Status, id: i32, unknown: &mut Vec<String>) -> Subjects {
+fn ensemble_membership(status: &Status, id: i32, unknown: &mut Vec<String>) -> Memberships {
     let unchecked = status.unchecked.iter().filter(|it| it.subject == Subject::ZooKeeper);
     unknown.extend(unchecked.map(ToString::to_string));
     let servers = &status.zookeeper.as_ref()?.servers;
@@ -129,6 +140,6 @@ fn ensemble(status: &Status, id: i32, unknown: &mut Vec<String>) -> Subjects {
     let others = servers.iter().filter(|it| it.id != id);
     let remaining = others.filter(|it| matches!(&*it.role, "leader" | "follower")).count();
     let redundancy = Redundancy::of_raft(servers.len(), remaining);
-    let runs = own.contact != Contact::Refused;
+    let runs = own.contact != Reachability::Refused;
     Some(Vec::from_iter(runs.then(|| ("the ZooKeeper ensemble".into(), redundancy))))
 }

@@ -12,14 +12,13 @@ use crate::status::{BrokerState, Status};
 /// The delay before a second health check, long enough to move leadership off a killed broker.
 const GRACE: Duration = Duration::from_millis(300);
 
-/// A source of cluster status samples.
-pub(super) trait Sample {
+pub(super) trait StatusSource {
     async fn sample(&mut self) -> Result<Status>;
 }
 
 /// Checks the cluster status, and checks again after a delay if a failed partition leader is about
 /// to be replaced.
-pub(super) async fn settled(cluster: &mut impl Sample) -> Result<Status> {
+pub(super) async fn status_after_failover(cluster: &mut impl StatusSource) -> Result<Status> {
     let start = Instant::now();
     let status = cluster.sample().await?;
     let is_failing_over = status.health == Health::Failing
@@ -42,7 +41,7 @@ mod tests {
         controller: Option<ActiveController>,
     }
 
-    impl Sample for Failover {
+    impl StatusSource for Failover {
         async fn sample(&mut self) -> Result<Status> {
             let (health, leaders) = match Instant::now() < self.ends_at {
                 true => (Health::Failing, 1),
@@ -65,7 +64,8 @@ mod tests {
         ] {
             let start = Instant::now();
             let ends_at = start + Duration::from_millis(failover_ms);
-            let status = settled(&mut Failover { ends_at, controller }).await.unwrap();
+            let status =
+                status_after_failover(&mut Failover { ends_at, controller }).await.unwrap();
             assert_eq!((status.health, start.elapsed().as_millis()), expected);
         }
     }

@@ -26,7 +26,7 @@ mod tests;
 
 pub use can_stop::StopCheck;
 pub use probe::Probe;
-pub(crate) use quorum::missing_vote;
+pub(crate) use quorum::add_voter_command;
 
 /// How the cluster's state affects clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -44,7 +44,7 @@ pub enum Health {
 
 /// One finding that explains the cluster's health.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Reason {
+pub struct Finding {
     /// The finding's effect on clients. `Healthy` means that the finding is only informational.
     pub severity: Health,
     pub subject: Subject,
@@ -60,7 +60,7 @@ pub struct Reason {
 
 /// A health check that was skipped, and the reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Unchecked {
+pub struct SkippedCheck {
     pub subject: Subject,
     /// What was skipped, such as `the controllers were not checked`.
     pub summary: String,
@@ -68,7 +68,7 @@ pub struct Unchecked {
     pub detail: String,
 }
 
-/// The part of a cluster that a [`Reason`] or an [`Unchecked`] is about.
+/// The part of a cluster that a [`Finding`] or an [`SkippedCheck`] is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Subject {
@@ -89,7 +89,7 @@ pub enum Subject {
 /// The result of this machine's attempt to reach a server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Contact {
+pub enum Reachability {
     Responding,
     /// The server responds, but rejects our credentials.
     Rejected,
@@ -102,14 +102,14 @@ pub enum Contact {
     Unknown,
 }
 
-impl Contact {
+impl Reachability {
     /// Whether a request was sent and got no response.
-    pub fn is_lost(self) -> bool {
+    pub fn is_unresponsive(self) -> bool {
         matches!(self, Self::Refused | Self::Silent)
     }
 }
 
-impl fmt::Display for Reason {
+impl fmt::Display for Finding {
     /// Formats the finding as `SUMMARY: DETAIL; ADVICE`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.summary)?;
@@ -118,7 +118,7 @@ impl fmt::Display for Reason {
     }
 }
 
-impl fmt::Display for Unchecked {
+impl fmt::Display for SkippedCheck {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.summary, self.detail)
     }

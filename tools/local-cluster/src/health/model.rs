@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 
 use grpc::DescribeQuorumReply;
 
-use super::observation::{LocalServer, Observation, ZooKeeperMode, contact, ensemble_addresses};
-use super::quorum::Controllers;
-use super::{Contact, rules};
+use super::observation::{
+    LocalServer, Observation, ZooKeeperMode, ensemble_addresses, reachability_of,
+};
+use super::quorum::QuorumAssessment;
+use super::{Reachability, rules};
 use crate::features::Features;
 use crate::state::{Role, ServerId};
 use crate::status::{BrokerState, BrokerStatus, Status, ZooKeeperServerStatus, ZooKeeperStatus};
@@ -18,10 +20,10 @@ const NAMES_MAX: usize = 100;
 
 /// Computes the cluster status from a probe's observation, without IO.
 pub(super) fn assess(seen: &Observation) -> Status {
-    let controllers = Controllers::of(seen);
+    let controllers = QuorumAssessment::of(seen);
     let (local, reply, view) =
         (seen.local.as_ref(), controllers.reply.as_ref(), seen.view.as_ref());
-    let brokers = brokers(seen);
+    let brokers = broker_statuses(seen);
     let serving = brokers.iter().filter(|it| it.state == BrokerState::Running);
     let bootstrap: Vec<String> = match local {
         Some(_) => seen.local_servers(Role::Broker).map(|(_, it)| it.endpoint.clone()).collect(),
@@ -49,14 +51,14 @@ pub(super) fn assess(seen: &Observation) -> Status {
         healing: controllers.healing.clone(),
         brokers,
         controllers: controllers.all.clone(),
-        zookeeper: ensemble(seen, has_controller),
+        zookeeper: ensemble_status(seen, has_controller),
         unused_zookeeper: unused_ensemble(seen),
         topics: view.map(|it| it.topics),
         partitions: view.map(|it| it.partitions.len()),
-        under_replicated: view.map(|_| partitions().filter(|it| it.misses_replicas()).count()),
+        under_replicated: view.map(|_| partitions().filter(|it| it.is_under_replicated()).count()),
         offline: view.map(|_| partitions().filter(|it| it.leader.is_none()).count()),
         offline_partitions: names(&|it| it.leader.is_none()),
-        under_replicated_partitions: names(&PartitionView::misses_replicas),
+        under_replicated_partitions: names(&PartitionView::is_under_replicated),
         under_min_isr_partitions: names(&|it| rules::is_under_min_isr(seen, it)),
         is_local: local.is_some(),
         ..Status::default()
@@ -69,14 +71,14 @@ pub(super) fn assess(seen: &Observation) -> Status {
 /// example as belonging to another cluster. It includes the ZooKeeper connect string, so that a
 /// mistyped address is visible.
 fn store_problem(reply: &DescribeQuorumReply) -> Option<String> {
-    let problem = reply.store_problem()?;
+    let problem = reply.store_rejection_message()?;
     Some(match reply.zookeeper_connect.as_str() {
         "" => problem,
         connect => format!("{problem} (controller {} uses ZooKeeper {connect})", reply.answered_by),
     })
 }
 
-fn brokers(seen: &Observation) -> Vec<BrokerStatus> {
+fn broker_statuses(seen: &Observation) -> Vec<BrokerStatus> {
     let listed = seen.listing.as_ref().map(|it| &it.brokers);
     let registered = seen.view.as_ref().map(|it| &it.brokers).or(listed);
     let mut brokers: BTreeMap<i32, BrokerStatus> = BTreeMap::new();
@@ -96,7 +98,8 @@ fn brokers(seen: &Observation) -> Vec<BrokerStatus> {
     // Through a tunnel, for example, only the bootstrap address works.
     let mut advertised = listed.into_iter().flat_map(|it| it.values());
     let are_reachable = seen.local.is_some()
-        || advertised.any(|it| contact(&seen.brokers, &it.address()) == Contact::Responding);
+        || advertised
+            .any(|it| reachability_of(&seen.brokers, &it.address()) == Reachability::Responding);
     for (id, broker) in &mut brokers {
         let registration = registered.and_then(|it| it.get(id));
         let local = seen.local_server(ServerId::broker(*id));
@@ -110,9 +113,9 @@ fn brokers(seen: &Observation) -> Vec<BrokerStatus> {
         broker.id = *id;
         (broker.host, broker.port) = (host.to_owned(), port.parse().unwrap_or_default());
         broker.contact = match local {
-            Some(LocalServer { pid: None, .. }) => Contact::Refused,
-            _ if are_reachable => contact(&seen.brokers, &address),
-            _ => Contact::Unknown,
+            Some(LocalServer { pid: None, .. }) => Reachability::Refused,
+            _ if are_reachable => reachability_of(&seen.brokers, &address),
+            _ => Reachability::Unknown,
         };
         broker.state = broker_state(local, registration, broker.contact);
         broker.rack = registration.and_then(|it| it.rack.clone());
@@ -141,19 +144,19 @@ fn brokers(seen: &Observation) -> Vec<BrokerStatus> {
 fn broker_state(
     local: Option<&LocalServer>,
     registration: Option<&BrokerView>,
-    contact: Contact,
+    contact: Reachability,
 ) -> BrokerState {
     match (local.map(|it| it.pid.is_some()), registration) {
         (Some(false), _) | (None, None) => BrokerState::Down,
         (Some(true), None) => BrokerState::Starting,
         (_, Some(BrokerView { fenced: true, .. })) => BrokerState::Fenced,
         (_, Some(BrokerView { stopping: true, .. })) => BrokerState::Stopping,
-        (None, _) if contact == Contact::Refused => BrokerState::Down,
+        (None, _) if contact == Reachability::Refused => BrokerState::Down,
         _ => BrokerState::Running,
     }
 }
 
-fn ensemble(seen: &Observation, has_controller: bool) -> Option<ZooKeeperStatus> {
+fn ensemble_status(seen: &Observation, has_controller: bool) -> Option<ZooKeeperStatus> {
     let connect = seen.zookeeper_connect()?;
     let resolved = seen.resolved_ensembles.get(&connect).cloned();
     let addresses = resolved.unwrap_or_else(|| ensemble_addresses(&connect));
@@ -163,9 +166,9 @@ fn ensemble(seen: &Observation, has_controller: bool) -> Option<ZooKeeperStatus>
     // reach the ensemble. The ensemble must be working, because the active controller depends on
     // it.
     let are_reachable = !has_controller
-        || addresses
-            .iter()
-            .any(|it| local(it).is_some() || contact(&seen.zookeeper, it) == Contact::Responding);
+        || addresses.iter().any(|it| {
+            local(it).is_some() || reachability_of(&seen.zookeeper, it) == Reachability::Responding
+        });
     let servers = (1..).zip(&addresses).map(|(position, address)| {
         let server = zookeeper_server(seen, position, address, local(address));
         match are_reachable {
@@ -204,7 +207,11 @@ fn zookeeper_server(
     ZooKeeperServerStatus {
         id: local.map_or(position, |(id, _)| id),
         role: role.into(),
-        contact: if has_no_process { Contact::Refused } else { contact(&seen.zookeeper, address) },
+        contact: if has_no_process {
+            Reachability::Refused
+        } else {
+            reachability_of(&seen.zookeeper, address)
+        },
         endpoint: address.to_owned(),
         pid,
     }

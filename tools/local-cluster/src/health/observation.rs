@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use client::Disks;
+use client::DiskUsage;
 use config::address::ConnectString;
 use grpc::DescribeQuorumReply;
 
-use super::Contact;
-use crate::controllers::Quorum;
+use super::Reachability;
+use crate::controllers::QuorumResponses;
 use crate::state::{Role, ServerId};
 use crate::view::{BrokerView, QuorumView, View};
 
@@ -18,7 +18,7 @@ pub(super) type Responses<T> = BTreeMap<String, Result<T, Failure>>;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Observation {
-    pub local: Option<Local>,
+    pub local: Option<LocalState>,
     /// Whether the probe has the cluster secret, which it needs to query controllers directly.
     pub has_secret: bool,
     /// The cluster ID, if the user gave it with the controllers' addresses. No broker is then
@@ -27,11 +27,11 @@ pub(super) struct Observation {
     /// The bootstrap server addresses that the user gave.
     pub bootstrap: Vec<String>,
     pub brokers: Responses<()>,
-    pub configured: BTreeMap<i32, Configured>,
+    pub configured: BTreeMap<i32, BrokerConfig>,
     /// The broker list, as reported by the brokers that responded.
-    pub listing: Option<Listing>,
-    pub storage: BTreeMap<String, Result<Storage, String>>,
-    pub relayed: Relayed,
+    pub listing: Option<BrokerListing>,
+    pub storage: BTreeMap<String, Result<BrokerStorage, String>>,
+    pub relayed: RelayedQuorum,
     pub controllers: Responses<DescribeQuorumReply>,
     /// `zookeeper.connect` of an Apache Kafka broker.
     pub kafka_ensemble: Option<String>,
@@ -46,7 +46,7 @@ pub(super) struct Observation {
 
 /// The state of a local cluster as read from its files and processes, without sending requests.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Local {
+pub(super) struct LocalState {
     pub cluster_id: String,
     pub mode: String,
     pub servers: BTreeMap<ServerId, LocalServer>,
@@ -70,12 +70,12 @@ pub(super) struct LocalServer {
 /// Why a request has no usable response.
 #[derive(Clone, Debug)]
 pub(super) struct Failure {
-    pub contact: Contact,
+    pub contact: Reachability,
     pub message: String,
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Listing {
+pub(super) struct BrokerListing {
     pub cluster_id: Option<String>,
     /// The brokers in the response, by ID. Empty if the responding broker has no metadata because
     /// it rejected the metadata store.
@@ -87,9 +87,9 @@ pub(super) struct Listing {
 
 /// The log directories of one broker.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Storage {
-    pub disks: Disks,
-    /// The number of stray logs (kept on disk, but not served). Only Janus reports it.
+pub(super) struct BrokerStorage {
+    pub disks: DiskUsage,
+    /// The number of stray logs. Only Janus reports it.
     pub strays: Option<usize>,
     pub broker_id: Option<i32>,
     pub halted: Vec<String>,
@@ -103,7 +103,7 @@ pub(super) struct Storage {
 
 /// The configuration of one broker. Empty if it could not be read.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Configured {
+pub(super) struct BrokerConfig {
     pub controllers: Vec<String>,
     /// The number of controllers that the broker is configured with: the length of its voter list
     /// or its controller bootstrap list, whichever is longer. Merging the lists could count a
@@ -118,7 +118,7 @@ pub(super) struct Configured {
 
 /// The result of sending DescribeQuorum to a broker, which forwards it to the active controller.
 #[derive(Clone, Debug, Default)]
-pub(super) enum Relayed {
+pub(super) enum RelayedQuorum {
     #[default]
     NotAsked,
     /// The broker does not support DescribeQuorum, or returned an error unrelated to the
@@ -142,7 +142,7 @@ pub(super) enum ZooKeeperMode {
     Undisclosed,
 }
 
-impl Relayed {
+impl RelayedQuorum {
     pub(super) fn view(&self) -> Option<&QuorumView> {
         match self {
             Self::Described(view) => Some(view),
@@ -188,8 +188,8 @@ impl Observation {
 
     /// Combines the DescribeQuorum responses that came directly from controllers, not through a
     /// broker.
-    pub(super) fn direct(&self) -> Quorum {
-        let mut quorum = Quorum::default();
+    pub(super) fn direct_responses(&self) -> QuorumResponses {
+        let mut quorum = QuorumResponses::default();
         self.controllers.values().flatten().for_each(|reply| quorum.add(reply.clone()));
         quorum
     }
@@ -206,15 +206,15 @@ impl Observation {
         if let Some(local) = &self.local {
             return local.zookeeper_connect.clone();
         }
-        let connect = self.direct().view.map(|it| it.zookeeper_connect);
+        let connect = self.direct_responses().view.map(|it| it.zookeeper_connect);
         connect.or(self.kafka_ensemble.clone()).filter(|it| !it.is_empty())
     }
 }
 
-pub(super) fn contact<T>(responses: &Responses<T>, address: &str) -> Contact {
+pub(super) fn reachability_of<T>(responses: &Responses<T>, address: &str) -> Reachability {
     match responses.get(address) {
-        None => Contact::Unknown,
-        Some(Ok(_)) => Contact::Responding,
+        None => Reachability::Unknown,
+        Some(Ok(_)) => Reachability::Responding,
         Some(Err(failure)) => failure.contact,
     }
 }

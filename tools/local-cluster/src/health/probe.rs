@@ -13,16 +13,16 @@ use grpc::DescribeQuorumReply;
 use grpc::auth::{Credentials, Secret};
 use tokio::time::timeout;
 
-use super::failover::{Sample, settled};
+use super::failover::{StatusSource, status_after_failover};
 use super::model::assess;
 use super::observation::{
-    Configured, Failure, Listing, Local, LocalServer, Observation, Relayed, Storage, ZooKeeperMode,
-    ensemble_addresses, failures,
+    BrokerConfig, BrokerListing, BrokerStorage, Failure, LocalServer, LocalState, Observation,
+    RelayedQuorum, ZooKeeperMode, ensemble_addresses, failures,
 };
-use super::requests::{Connections, servers_behind, zookeeper_mode};
-use super::{Contact, StopCheck};
+use super::requests::{ConnectionPool, resolve_addresses, zookeeper_mode};
+use super::{Reachability, StopCheck};
 use crate::LocalCluster;
-use crate::controllers::{SECRET_REJECTED, ask, fetch_image, tool_credentials};
+use crate::controllers::{SECRET_REJECTED, fetch_image, query_controller, tool_credentials};
 use crate::state::{ClusterState, Role, Server, ServerId};
 use crate::status::Status;
 use crate::view::View;
@@ -48,7 +48,7 @@ pub struct Probe {
     /// The broker addresses that the previous health check found. They are used if the bootstrap
     /// servers go down.
     known_brokers: Vec<String>,
-    connections: Connections,
+    connections: ConnectionPool,
     response_timeout: Duration,
     /// The cluster id and the controllers' addresses, if the user named them.
     controllers: Option<(String, Vec<String>)>,
@@ -71,14 +71,14 @@ impl Status {
     /// The health of a remote cluster. It is an error if no broker responds.
     pub async fn fetch(bootstrap: &Bootstrap, secret: Option<&Secret>) -> Result<Self> {
         let status = Probe::remote(bootstrap, secret.cloned()).status().await?;
-        match status.unreachable() {
+        match status.unreachable_error() {
             Some(problem) => bail!("{problem}"),
             None => Ok(status),
         }
     }
 
     /// The error message if a remote cluster could not be reached.
-    pub fn unreachable(&self) -> Option<&str> {
+    pub fn unreachable_error(&self) -> Option<&str> {
         let is_unknown = self.cluster_id.is_empty() && self.brokers.is_empty();
         self.problems.first().map(String::as_str).filter(|_| is_unknown)
     }
@@ -103,7 +103,7 @@ impl Probe {
         Self {
             target,
             known_brokers: Vec::new(),
-            connections: Connections::new(credentials),
+            connections: ConnectionPool::new(credentials),
             response_timeout: RESPONSE_TIMEOUT,
             controllers: None,
         }
@@ -122,7 +122,7 @@ impl Probe {
     /// Probes the cluster. Servers that are down appear in the status, but rejected credentials are
     /// an error.
     pub async fn status(&mut self) -> Result<Status> {
-        settled(self).await
+        status_after_failover(self).await
     }
 
     /// Whether a server can stop without an outage.
@@ -143,7 +143,7 @@ impl Probe {
     }
 
     async fn observe(&mut self) -> Result<Observation> {
-        let mut round = Round::new(&self.connections, self.response_timeout);
+        let mut round = ProbeRound::new(&self.connections, self.response_timeout);
         match &self.target {
             Target::Local(cluster) => round.start_local(cluster)?,
             Target::Remote { bootstrap, secret } => {
@@ -154,12 +154,12 @@ impl Probe {
                 {
                     round.credentials = Some(tool_credentials(secret, id, &bootstrap.credentials));
                     round.seen.named_cluster_id = Some(id.clone());
-                    addresses.iter().for_each(|address| round.ask_controller(address));
+                    addresses.iter().for_each(|address| round.query_controller(address));
                 }
                 let bootstrap = bootstrap.split(',').map(str::trim).filter(|it| !it.is_empty());
                 round.seen.bootstrap = bootstrap.clone().map(str::to_owned).collect();
                 for address in bootstrap.chain(self.known_brokers.iter().map(String::as_str)) {
-                    round.ask_broker(address);
+                    round.query_broker(address);
                 }
             }
         }
@@ -174,7 +174,7 @@ impl Probe {
     }
 }
 
-impl Sample for Probe {
+impl StatusSource for Probe {
     async fn sample(&mut self) -> Result<Status> {
         Ok(assess(&self.observe().await?))
     }
@@ -182,7 +182,7 @@ impl Sample for Probe {
 
 /// Fails if servers reject our credentials, so that they are not reported as down.
 fn check_credentials(seen: &Observation) -> Result<()> {
-    let is_rejection = |it: &&Failure| it.contact == Contact::Rejected;
+    let is_rejection = |it: &&Failure| it.contact == Reachability::Rejected;
     if seen.listing.is_none()
         && seen.view.is_none()
         && let Some(failure) = failures(&seen.brokers).find(is_rejection)
@@ -202,10 +202,10 @@ fn check_credentials(seen: &Observation) -> Result<()> {
 
 /// The outcome of one request, with the address that it was sent to.
 enum Response {
-    Broker(String, Result<Listing, Failure>),
-    Storage(String, Result<Storage, String>),
-    Relayed(String, Relayed),
-    Configured(String, i32, Configured),
+    Broker(String, Result<BrokerListing, Failure>),
+    Storage(String, Result<BrokerStorage, String>),
+    Relayed(String, RelayedQuorum),
+    Configured(String, i32, BrokerConfig),
     /// A ZooKeeper connect string, and the server addresses that it resolves to.
     Resolved(String, Vec<String>),
     Controller(String, Box<Result<DescribeQuorumReply, Failure>>),
@@ -213,8 +213,8 @@ enum Response {
 }
 
 /// The state of one health probe while it queries all servers.
-struct Round<'a> {
-    connections: &'a Connections,
+struct ProbeRound<'a> {
+    connections: &'a ConnectionPool,
     secret: Option<&'a Secret>,
     credentials: Option<Credentials>,
     start: Instant,
@@ -234,8 +234,8 @@ struct Round<'a> {
     response_timeout: Duration,
 }
 
-impl<'a> Round<'a> {
-    fn new(connections: &'a Connections, response_timeout: Duration) -> Self {
+impl<'a> ProbeRound<'a> {
+    fn new(connections: &'a ConnectionPool, response_timeout: Duration) -> Self {
         Self {
             connections,
             secret: None,
@@ -257,24 +257,24 @@ impl<'a> Round<'a> {
         let state = cluster.state()?;
         self.credentials = Some(cluster.credentials(&state.cluster_id)?);
         self.seen.has_secret = true;
-        self.seen.local = Some(read_local(&state, cluster.data()));
+        self.seen.local = Some(read_local(&state, cluster.data_directory()));
         for server in &state.servers {
             match server.id.role {
-                Role::Controller => self.ask_controller(&server.endpoint()),
+                Role::Controller => self.query_controller(&server.endpoint()),
                 _ if !server.is_alive() => {}
-                Role::Broker => self.ask_broker(&server.endpoint()),
-                Role::ZooKeeper => self.ask_zookeeper(&server.endpoint()),
+                Role::Broker => self.query_broker(&server.endpoint()),
+                Role::ZooKeeper => self.query_zookeeper(&server.endpoint()),
             }
         }
         if state.foreign_zookeeper.is_some() {
-            self.ask_ensemble();
+            self.query_ensemble();
         }
         Ok(())
     }
 
     async fn collect(&mut self) {
         loop {
-            if self.pending.is_empty() && self.knows_active() {
+            if self.pending.is_empty() && self.knows_active_controller() {
                 return;
             }
             let response = tokio::select! {
@@ -284,13 +284,14 @@ impl<'a> Round<'a> {
             };
             self.receive(response);
             if self.seen.local.is_none() {
-                self.ask_ensemble();
+                self.query_ensemble();
             }
         }
     }
 
-    fn knows_active(&self) -> bool {
-        self.seen.relayed.active().is_some() || self.seen.direct().confirmed_active().is_some()
+    fn knows_active_controller(&self) -> bool {
+        self.seen.relayed.active().is_some()
+            || self.seen.direct_responses().confirmed_active().is_some()
     }
 
     fn receive(&mut self, response: Response) {
@@ -302,28 +303,28 @@ impl<'a> Round<'a> {
             Response::Storage(address, storage) => drop(self.seen.storage.insert(address, storage)),
             Response::Relayed(address, relayed) => {
                 let voters = relayed.view().into_iter().flat_map(|it| &it.controllers);
-                voters.for_each(|(id, it)| self.ask_member(*id, &it.endpoint));
+                voters.for_each(|(id, it)| self.query_member(*id, &it.endpoint));
                 if relayed.active().is_some() {
                     self.current_broker.get_or_insert(address);
                 }
                 self.seen.relayed.merge(relayed);
             }
             Response::Configured(address, id, configured) => {
-                self.ask_storage(address);
+                self.query_storage(address);
                 // Query the controllers named in the broker's configuration. While no controller is
                 // active, that is the only way to find them in a remote cluster.
                 if self.seen.local.is_none() {
-                    configured.controllers.iter().for_each(|it| self.ask_controller(it));
+                    configured.controllers.iter().for_each(|it| self.query_controller(it));
                 }
                 self.seen.configured.insert(id, configured);
             }
             Response::Resolved(connect, servers) => {
-                servers.iter().for_each(|address| self.ask_zookeeper(address));
+                servers.iter().for_each(|address| self.query_zookeeper(address));
                 self.seen.resolved_ensembles.insert(connect, servers);
             }
             Response::Controller(address, reply) => {
                 let members = reply.iter().flat_map(|it| &it.members);
-                members.for_each(|it| self.ask_member(it.id, &it.endpoint));
+                members.for_each(|it| self.query_member(it.id, &it.endpoint));
                 self.seen.controllers.insert(address, *reply);
             }
             Response::ZooKeeper(address, mode) => drop(self.seen.zookeeper.insert(address, mode)),
@@ -331,18 +332,20 @@ impl<'a> Round<'a> {
         // Use a broker's `zookeeper.connect` only if brokers do not support DescribeQuorum, as in
         // Apache Kafka with ZooKeeper. A Janus broker's config may still name an ensemble that is
         // unused since a switch to raft mode.
-        if matches!(self.seen.relayed, Relayed::Unsupported) {
+        if matches!(self.seen.relayed, RelayedQuorum::Unsupported) {
             self.seen.kafka_ensemble =
                 self.seen.configured.values().find_map(|it| it.zookeeper_connect.clone());
         }
     }
 
-    fn receive_listing(&mut self, address: String, listing: Listing) {
+    fn receive_listing(&mut self, address: String, listing: BrokerListing) {
         self.latency.get_or_insert(self.start.elapsed());
         let ids = self.seen.cluster_id().zip(listing.cluster_id.as_deref());
         if let Some((_, found)) = ids.filter(|(expected, found)| expected != found) {
             let message = format!("{address} belongs to cluster {found}");
-            self.seen.brokers.insert(address, Err(Failure { contact: Contact::Refused, message }));
+            self.seen
+                .brokers
+                .insert(address, Err(Failure { contact: Reachability::Refused, message }));
             return;
         }
         if let Some((secret, cluster_id)) = self.secret.zip(listing.cluster_id.as_deref()) {
@@ -352,14 +355,14 @@ impl<'a> Round<'a> {
         }
         for (id, broker) in &listing.brokers {
             if self.seen.local_server(ServerId::broker(*id)).is_none() {
-                self.ask_broker(&broker.address());
+                self.query_broker(&broker.address());
             }
         }
         let id = listing.brokers.iter().find(|(_, it)| it.address() == address).map(|(id, _)| *id);
         if !listing.brokers.is_empty() {
             self.first_broker.get_or_insert(address.clone());
         }
-        self.ask_details(&address, id);
+        self.query_details(&address, id);
         self.seen.brokers.insert(address, Ok(()));
         let known = self.seen.listing.get_or_insert_with(|| listing.clone());
         known.controller_id = known.controller_id.or(listing.controller_id);
@@ -370,21 +373,21 @@ impl<'a> Round<'a> {
 
     /// Sends DescribeQuorum, if still needed, and DescribeConfigs to a broker. `id` is `None` for
     /// an address that no broker advertises.
-    fn ask_details(&mut self, address: &str, id: Option<i32>) {
-        let (connections, limit) = (self.connections, self.limit());
-        if self.relays_sent < RELAYS_MAX && !self.knows_active() {
+    fn query_details(&mut self, address: &str, id: Option<i32>) {
+        let (connections, limit) = (self.connections, self.request_timeout());
+        if self.relays_sent < RELAYS_MAX && !self.knows_active_controller() {
             self.relays_sent += 1;
             let address = address.to_owned();
             self.relays.push(Box::pin(async move {
-                let relayed = timeout(limit, connections.quorum(&address)).await;
-                Response::Relayed(address, relayed.unwrap_or(Relayed::TimedOut))
+                let relayed = timeout(limit, connections.fetch_quorum(&address)).await;
+                Response::Relayed(address, relayed.unwrap_or(RelayedQuorum::TimedOut))
             }));
         }
         let local = self.seen.local_servers(Role::Broker).find(|it| it.1.endpoint == address);
         let Some(id) = id.or(local.map(|it| it.0)) else { return };
         let address = address.to_owned();
         self.pending.push(Box::pin(async move {
-            let configured = timeout(limit, connections.configured(&address, id)).await;
+            let configured = timeout(limit, connections.fetch_config(&address, id)).await;
             Response::Configured(
                 address,
                 id,
@@ -395,10 +398,10 @@ impl<'a> Round<'a> {
 
     /// Queries a broker's log directories. Runs after DescribeConfigs and reuses its connection, to
     /// avoid another login.
-    fn ask_storage(&mut self, address: String) {
-        let (connections, limit) = (self.connections, self.limit());
+    fn query_storage(&mut self, address: String) {
+        let (connections, limit) = (self.connections, self.request_timeout());
         self.pending.push(Box::pin(async move {
-            let storage = match timeout(limit, connections.storage(&address)).await {
+            let storage = match timeout(limit, connections.fetch_storage(&address)).await {
                 Ok(storage) => storage.map_err(|error| format!("{error:#}")),
                 Err(_) => Err(Failure::timed_out(&address, limit).message),
             };
@@ -406,49 +409,52 @@ impl<'a> Round<'a> {
         }));
     }
 
-    fn ask_broker(&mut self, address: &str) {
-        let (connections, to, limit) = (self.connections, address.to_owned(), self.limit());
-        let request = async move { connections.listing(&to, limit).await };
+    fn query_broker(&mut self, address: &str) {
+        let (connections, to, limit) =
+            (self.connections, address.to_owned(), self.request_timeout());
+        let request = async move { connections.fetch_listing(&to, limit).await };
         self.send(Role::Broker, address, request.boxed(), Response::Broker);
     }
 
     /// Queries a controller that the quorum lists at `address`. Skips a running local controller,
     /// which is queried at its own port instead, because `address` may be that of a proxy.
-    fn ask_member(&mut self, id: i32, address: &str) {
+    fn query_member(&mut self, id: i32, address: &str) {
         let local = self.seen.local_server(ServerId::controller(id));
         if local.is_none_or(|it| it.pid.is_none()) {
-            self.ask_controller(address);
+            self.query_controller(address);
         }
     }
 
-    fn ask_controller(&mut self, address: &str) {
+    fn query_controller(&mut self, address: &str) {
         let Some(credentials) = self.credentials.clone() else { return };
         let (to, cluster_id) =
             (address.to_owned(), self.seen.cluster_id().unwrap_or_default().to_owned());
         let request = async move {
-            ask(&to, &cluster_id, &credentials, METADATA_TIMEOUT).await.map_err(Failure::from)
+            query_controller(&to, &cluster_id, &credentials, METADATA_TIMEOUT)
+                .await
+                .map_err(Failure::from)
         };
         let wrap = |address, reply| Response::Controller(address, Box::new(reply));
         self.send(Role::Controller, address, request.boxed(), wrap);
     }
 
-    fn ask_ensemble(&mut self) {
+    fn query_ensemble(&mut self) {
         let connect = self.seen.zookeeper_connect().unwrap_or_default();
-        let (listed, limit) = (ensemble_addresses(&connect), self.limit());
+        let (listed, limit) = (ensemble_addresses(&connect), self.request_timeout());
         if listed.len() != 1 {
-            listed.iter().for_each(|address| self.ask_zookeeper(address));
+            listed.iter().for_each(|address| self.query_zookeeper(address));
         } else if !self.seen.resolved_ensembles.contains_key(&connect) {
             // Resolve the connect string's only host name, because it may stand for all servers of
             // the ensemble.
             self.seen.resolved_ensembles.insert(connect.clone(), listed.clone());
             self.pending.push(Box::pin(async move {
-                let servers = timeout(limit, servers_behind(&listed[0])).await;
+                let servers = timeout(limit, resolve_addresses(&listed[0])).await;
                 Response::Resolved(connect, servers.ok().flatten().unwrap_or(listed))
             }));
         }
     }
 
-    fn ask_zookeeper(&mut self, address: &str) {
+    fn query_zookeeper(&mut self, address: &str) {
         let to = address.to_owned();
         let request = async move { zookeeper_mode(&to).await };
         self.send(Role::ZooKeeper, address, request.boxed(), Response::ZooKeeper);
@@ -467,7 +473,7 @@ impl<'a> Round<'a> {
         let limit = if role == Role::Broker {
             METADATA_TIMEOUT.max(self.response_timeout)
         } else {
-            self.limit()
+            self.request_timeout()
         };
         let address = address.to_owned();
         if address.is_empty()
@@ -486,7 +492,7 @@ impl<'a> Round<'a> {
     /// The timeout of the next request. It shrinks over time to half of `response_timeout`, so that
     /// the whole health probe takes about 4/3 of `response_timeout`. It is raised if the first
     /// broker responded slowly, because each request may need to authenticate.
-    fn limit(&self) -> Duration {
+    fn request_timeout(&self) -> Duration {
         let full = self.response_timeout;
         let limit = (full * 4 / 3).saturating_sub(self.start.elapsed()).clamp(full / 2, full);
         (self.latency.unwrap_or_default() * LATENCY_FACTOR).min(METADATA_TIMEOUT).max(limit)
@@ -496,19 +502,19 @@ impl<'a> Round<'a> {
     async fn fetch_metadata(self) -> Observation {
         let Self { mut seen, connections, credentials, .. } = self;
         let broker = self.current_broker.or(self.first_broker);
-        let active = seen.direct().confirmed_active().and_then(|id| seen.reply_of(id));
+        let active = seen.direct_responses().confirmed_active().and_then(|id| seen.reply_of(id));
         if let Some(((address, reply), credentials)) = active.zip(credentials) {
             let image = fetch_image(address, &reply.cluster_id, &credentials).await;
             seen.view = image.map(|image| View::of_image(&image));
         }
         let Some(broker) = broker else { return seen };
         if seen.view.is_none() {
-            let view = timeout(METADATA_TIMEOUT, connections.view(&broker)).await;
+            let view = timeout(METADATA_TIMEOUT, connections.fetch_view(&broker)).await;
             seen.view = view.ok().and_then(Result::ok);
         }
         let partitions = seen.view.iter().flat_map(|view| &view.partitions);
         let topics: BTreeSet<&str> =
-            partitions.filter(|it| it.misses_replicas()).map(|it| &*it.topic).collect();
+            partitions.filter(|it| it.is_under_replicated()).map(|it| &*it.topic).collect();
         if !topics.is_empty() {
             let topics: Vec<&str> = topics.into_iter().take(TOPICS_MAX).collect();
             let min_isr =
@@ -519,7 +525,7 @@ impl<'a> Round<'a> {
     }
 }
 
-fn read_local(state: &ClusterState, data: &Path) -> Local {
+fn read_local(state: &ClusterState, data: &Path) -> LocalState {
     let server = |server: &Server| LocalServer {
         endpoint: server.endpoint(),
         pid: server.process.as_ref().filter(|it| it.is_alive()).map(|it| it.pid),
@@ -540,7 +546,7 @@ fn read_local(state: &ClusterState, data: &Path) -> Local {
         })
     });
     let uses_own = state.zookeeper_connect().is_some() && state.foreign_zookeeper.is_none();
-    Local {
+    LocalState {
         cluster_id: state.cluster_id.clone(),
         mode: state.mode.to_string(),
         servers: state.servers.iter().map(|it| (it.id, server(it))).collect(),

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use grpc::DescribeQuorumReply;
 
-use super::Contact;
-use super::observation::{Observation, contact};
+use super::Reachability;
+use super::observation::{Observation, reachability_of};
 use crate::state::{Role, ServerId};
 use crate::status::{ActiveController, ControllerRole, ControllerStatus, QuorumStatus};
 use crate::view::{ControllerView, QuorumView};
@@ -14,7 +14,7 @@ const RAFT: &str = "raft";
 
 /// The state of the controller quorum, as determined by one health check.
 #[derive(Debug)]
-pub(super) struct Controllers {
+pub(super) struct QuorumAssessment {
     /// The most authoritative of the controllers' DescribeQuorum responses.
     pub reply: Option<DescribeQuorumReply>,
     pub active: Option<ActiveController>,
@@ -35,7 +35,7 @@ pub(super) struct Controllers {
 ///
 /// A voter is identified by its node ID and directory ID. `is_members_disk` checks that the
 /// directory IDs match.
-pub(crate) fn missing_vote(
+pub(crate) fn add_voter_command(
     id: i32,
     endpoint: &str,
     member: Option<&ControllerView>,
@@ -48,9 +48,9 @@ pub(crate) fn missing_vote(
     }
 }
 
-impl Controllers {
+impl QuorumAssessment {
     pub(super) fn of(seen: &Observation) -> Self {
-        let direct = seen.direct();
+        let direct = seen.direct_responses();
         let relayed = seen.relayed.view();
         let are_reachable = seen.local.is_some()
             || direct.view.is_some()
@@ -127,13 +127,13 @@ impl Controllers {
             registered,
         ];
         let endpoint = endpoints.into_iter().flatten().next().cloned().unwrap_or_default();
-        let contact = match contact(&seen.controllers, &endpoint) {
-            _ if own.is_some() => Contact::Responding,
-            _ if !self.are_reachable => Contact::Unknown,
+        let contact = match reachability_of(&seen.controllers, &endpoint) {
+            _ if own.is_some() => Reachability::Responding,
+            _ if !self.are_reachable => Reachability::Unknown,
             // Treat the controller as down, because the response from its address came from a
             // different controller.
-            Contact::Responding => Contact::Refused,
-            _ if local.is_some_and(|it| it.pid.is_none()) => Contact::Refused,
+            Reachability::Responding => Reachability::Refused,
+            _ if local.is_some_and(|it| it.pid.is_none()) => Reachability::Refused,
             contact => contact,
         };
         let in_contact = match member {
@@ -144,15 +144,15 @@ impl Controllers {
         let vote = own.filter(|_| self.is_raft() == Some(true)).and_then(|(_, own)| {
             let directory =
                 local.filter(|it| it.pid.is_some()).and_then(|it| it.directory_id.as_ref());
-            missing_vote(id, &endpoint, member, |member| match directory {
+            add_voter_command(id, &endpoint, member, |member| match directory {
                 Some(directory) => member.directory_id.as_ref() == Some(directory),
-                None => in_contact == Some(true) || knows_its_membership(own, member),
+                None => in_contact == Some(true) || lists_itself_as_member(own, member),
             })
         });
         let role = match contact {
             _ if self.active.is_some_and(|it| it.id == id) => ControllerRole::Active,
-            Contact::Refused | Contact::Silent => ControllerRole::Down,
-            Contact::Unknown if in_contact == Some(false) => ControllerRole::Down,
+            Reachability::Refused | Reachability::Silent => ControllerRole::Down,
+            Reachability::Unknown if in_contact == Some(false) => ControllerRole::Down,
             _ if vote.is_some() || member.is_some_and(|it| !it.voter) => ControllerRole::Observer,
             _ => ControllerRole::Standby,
         };
@@ -182,7 +182,7 @@ impl Controllers {
 /// Whether a controller's own DescribeQuorum response lists it with the same directory ID as the
 /// quorum does. False after its disk was replaced, because the leader does not replicate the voter
 /// set to the new disk.
-fn knows_its_membership(own: &DescribeQuorumReply, member: &ControllerView) -> bool {
+fn lists_itself_as_member(own: &DescribeQuorumReply, member: &ControllerView) -> bool {
     let itself = own.members.iter().find(|it| it.id == own.answered_by);
     own.mode != RAFT || itself.map(|it| &it.directory_id) == member.directory_id.as_ref()
 }

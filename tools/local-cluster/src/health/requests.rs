@@ -6,14 +6,16 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use anyhow::Result;
-use client::{CALL_TIMEOUT, ClientError, Connection, Credentials, Disks};
+use client::{CALL_TIMEOUT, ClientError, Connection, Credentials, DiskUsage};
 use config::{Source, compared};
 use kafka::messages::describe_configs::DescribeConfigsResource;
 use kafka::messages::{DescribeConfigsRequest, MetadataRequest};
 use kafka::{ErrorCode, Request};
 
-use super::Contact;
-use super::observation::{Configured, Failure, Listing, Relayed, Storage, ZooKeeperMode};
+use super::Reachability;
+use super::observation::{
+    BrokerConfig, BrokerListing, BrokerStorage, Failure, RelayedQuorum, ZooKeeperMode,
+};
 use crate::controllers::ControllerError;
 use crate::view::{QuorumView, View, describe_cluster};
 use crate::zookeeper;
@@ -23,12 +25,12 @@ const BROKER_RESOURCE: i8 = 4;
 
 /// Idle connections to brokers, so that repeated probes do not log in again.
 #[derive(Debug)]
-pub(super) struct Connections {
+pub(super) struct ConnectionPool {
     pub credentials: Credentials,
     idle: Mutex<BTreeMap<String, Vec<Connection>>>,
 }
 
-impl Connections {
+impl ConnectionPool {
     pub(super) fn new(credentials: Credentials) -> Self {
         Self { credentials, idle: Mutex::default() }
     }
@@ -40,7 +42,11 @@ impl Connections {
     /// Sends a health probe's first request to a broker, which fetches the broker list. Reconnects
     /// if the pooled connection is broken. `limit` applies per round trip, so that a TLS handshake
     /// and a login do not count as a hang.
-    pub(super) async fn listing(&self, address: &str, limit: Duration) -> Result<Listing, Failure> {
+    pub(super) async fn fetch_listing(
+        &self,
+        address: &str,
+        limit: Duration,
+    ) -> Result<BrokerListing, Failure> {
         let reused = self.idle().remove(address).and_then(|mut idle| idle.pop());
         if let Some(mut connection) = reused.map(|it| it.with_timeout(limit)) {
             match list_brokers(&mut connection).await {
@@ -60,7 +66,7 @@ impl Connections {
             ClientError::Unreachable { .. } if !self.credentials.has_login() => {
                 let advice =
                     "if the listener requires SASL, pass credentials with --command-config";
-                Failure { contact: Contact::Silent, message: format!("{error} ({advice})") }
+                Failure { contact: Reachability::Silent, message: format!("{error} ({advice})") }
             }
             error => error.into(),
         })?;
@@ -68,10 +74,12 @@ impl Connections {
         Ok(listing)
     }
 
-    pub(super) async fn storage(&self, address: &str) -> Result<Storage> {
+    pub(super) async fn fetch_storage(&self, address: &str) -> Result<BrokerStorage> {
         let mut connection = self.take(address).await?;
-        let mut storage =
-            Storage { disks: Disks::fetch(&mut connection).await?, ..Storage::default() };
+        let mut storage = BrokerStorage {
+            disks: DiskUsage::fetch(&mut connection).await?,
+            ..BrokerStorage::default()
+        };
         if connection.is_janus() {
             let report = connection.strays(&strays::StraysRequest::Status).await?;
             let name = |topic: &str, partition| format!("{}-{partition}", topic.escape_debug());
@@ -91,25 +99,26 @@ impl Connections {
         Ok(storage)
     }
 
-    pub(super) async fn quorum(&self, address: &str) -> Relayed {
+    pub(super) async fn fetch_quorum(&self, address: &str) -> RelayedQuorum {
         let response = match self.call(address, &QuorumView::request()).await {
             Ok(response) => response,
-            Err(ClientError::Unsupported { .. }) => return Relayed::Unsupported,
-            Err(_) => return Relayed::NotAsked,
+            Err(ClientError::Unsupported { .. }) => return RelayedQuorum::Unsupported,
+            Err(_) => return RelayedQuorum::NotAsked,
         };
         let partitions = response.topics.iter().flat_map(|it| &it.partitions);
         let code = partitions.map(|it| it.error_code).next().unwrap_or(response.error_code);
         match ErrorCode::from(code) {
-            ErrorCode::ClusterAuthorizationFailed => Relayed::Denied,
+            ErrorCode::ClusterAuthorizationFailed => RelayedQuorum::Denied,
             ErrorCode::RequestTimedOut
             | ErrorCode::NotController
-            | ErrorCode::NotLeaderOrFollower => Relayed::TimedOut,
-            _ => QuorumView::of(&response).map_or(Relayed::Unsupported, Relayed::Described),
+            | ErrorCode::NotLeaderOrFollower => RelayedQuorum::TimedOut,
+            _ => QuorumView::of(&response)
+                .map_or(RelayedQuorum::Unsupported, RelayedQuorum::Described),
         }
     }
 
     /// Reads the configuration of broker `id`, which must be the broker at `address`.
-    pub(super) async fn configured(&self, address: &str, id: i32) -> Result<Configured> {
+    pub(super) async fn fetch_config(&self, address: &str, id: i32) -> Result<BrokerConfig> {
         let keys = [
             "controller.quorum.bootstrap.servers",
             "controller.quorum.voters",
@@ -128,7 +137,7 @@ impl Connections {
         };
         let entries = servers.into_iter().chain(voters).flat_map(|list| list.split(','));
         let endpoints = entries.filter_map(|it| it.rsplit('@').next()).map(str::trim);
-        Ok(Configured {
+        Ok(BrokerConfig {
             controllers: endpoints.filter(|it| !it.is_empty()).map(str::to_owned).collect(),
             zookeeper_connect: connect.map(str::to_owned),
             controller_count: count(servers).max(count(voters)),
@@ -137,7 +146,7 @@ impl Connections {
         })
     }
 
-    pub(super) async fn view(&self, address: &str) -> Result<View> {
+    pub(super) async fn fetch_view(&self, address: &str) -> Result<View> {
         let mut connection = self.take(address).await?;
         let metadata = connection.call(&metadata_request(None)).await?;
         let cluster = describe_cluster(&mut connection).await?;
@@ -198,7 +207,7 @@ fn is_timeout(error: &ClientError) -> bool {
     matches!(error, ClientError::Unreachable { source, .. } if source.kind() == ErrorKind::TimedOut)
 }
 
-async fn list_brokers(connection: &mut Connection) -> Result<Listing, ClientError> {
+async fn list_brokers(connection: &mut Connection) -> Result<BrokerListing, ClientError> {
     let (view, controller_id) = match describe_cluster(connection).await? {
         Some(cluster) => (View::of_cluster(&cluster), cluster.controller_id),
         None => {
@@ -207,7 +216,7 @@ async fn list_brokers(connection: &mut Connection) -> Result<Listing, ClientErro
         }
     };
     let controller_id = Some(controller_id).filter(|id| *id >= 0);
-    Ok(Listing { cluster_id: view.cluster_id, brokers: view.brokers, controller_id })
+    Ok(BrokerListing { cluster_id: view.cluster_id, brokers: view.brokers, controller_id })
 }
 
 fn metadata_request(
@@ -226,7 +235,7 @@ fn resource(resource_type: i8, name: &str, keys: &[&str]) -> DescribeConfigsReso
 
 /// Resolves `HOST:PORT` to its addresses, if there are several. Uses only one IP version, because a
 /// server may have an address in each.
-pub(super) async fn servers_behind(name: &str) -> Option<Vec<String>> {
+pub(super) async fn resolve_addresses(name: &str) -> Option<Vec<String>> {
     let mut addresses = Vec::from_iter(tokio::net::lookup_host(name).await.ok()?);
     let is_ipv4 = addresses.first()?.is_ipv4();
     addresses.retain(|it| it.is_ipv4() == is_ipv4);
@@ -250,29 +259,34 @@ pub(super) async fn zookeeper_mode(address: &str) -> Result<ZooKeeperMode, Failu
         {
             Ok(ZooKeeperMode::Undisclosed)
         }
-        Err(error) => {
-            Err(Failure { contact: contact_after(&error), message: format!("{address}: {error}") })
-        }
+        Err(error) => Err(Failure {
+            contact: reachability_from_error(&error),
+            message: format!("{address}: {error}"),
+        }),
     }
 }
 
-fn contact_after(error: &std::io::Error) -> Contact {
-    if error.kind() == ErrorKind::ConnectionRefused { Contact::Refused } else { Contact::Silent }
+fn reachability_from_error(error: &std::io::Error) -> Reachability {
+    if error.kind() == ErrorKind::ConnectionRefused {
+        Reachability::Refused
+    } else {
+        Reachability::Silent
+    }
 }
 
 impl Failure {
     pub(super) fn timed_out(address: &str, limit: Duration) -> Self {
         let message = format!("no response from {address} within {} ms", limit.as_millis());
-        Self { contact: Contact::Silent, message }
+        Self { contact: Reachability::Silent, message }
     }
 }
 
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         let contact = match &error {
-            ClientError::Unreachable { source, .. } => contact_after(source),
-            ClientError::Authentication { .. } => Contact::Rejected,
-            _ => Contact::Silent,
+            ClientError::Unreachable { source, .. } => reachability_from_error(source),
+            ClientError::Authentication { .. } => Reachability::Rejected,
+            _ => Reachability::Silent,
         };
         Self { contact, message: error.to_string() }
     }
@@ -281,10 +295,10 @@ impl From<ClientError> for Failure {
 impl From<ControllerError> for Failure {
     fn from(error: ControllerError) -> Self {
         let contact = match &error {
-            ControllerError::Rejected(_) => Contact::Rejected,
+            ControllerError::Rejected(_) => Reachability::Rejected,
             ControllerError::Unreachable(error) => {
                 let mut causes = error.chain().filter_map(|it| it.downcast_ref());
-                causes.next().map_or(Contact::Silent, contact_after)
+                causes.next().map_or(Reachability::Silent, reachability_from_error)
             }
         };
         Self { contact, message: error.to_string() }

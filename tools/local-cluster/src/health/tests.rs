@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 
 use super::model::assess;
 use super::observation::{
-    Configured, Failure, Listing, Local, LocalServer, Observation, Relayed, Storage, ZooKeeperMode,
-    ensemble_addresses,
+    BrokerConfig, BrokerListing, BrokerStorage, Failure, LocalServer, LocalState, Observation,
+    RelayedQuorum, ZooKeeperMode, ensemble_addresses,
 };
-use super::{Contact, Health, StopCheck, Subject};
+use super::{Health, Reachability, StopCheck, Subject};
 use crate::state::{Mode, Role, ServerId};
 use crate::status::{BrokerState, ControllerRole, Status};
 use crate::view::{BrokerView, PartitionView, QuorumView, View};
@@ -30,11 +30,11 @@ enum Access {
 /// A simulated cluster with three servers of each role, whose failures have already been detected.
 /// One partition has a replica on every broker, and `min.insync.replicas` is 2.
 #[derive(Clone, Debug)]
-struct World {
+struct SimulatedCluster {
     mode: Mode,
     /// The failed servers, and how each appears to the health probe: `Refused` if killed, `Silent`
     /// if hung.
-    faults: BTreeMap<ServerId, Contact>,
+    faults: BTreeMap<ServerId, Reachability>,
 }
 
 fn address(server: ServerId) -> String {
@@ -45,13 +45,13 @@ fn ids(role: Role) -> [i32; 3] {
     if role == Role::Controller { [101, 102, 103] } else { [1, 2, 3] }
 }
 
-fn failure<T>(contact: Contact) -> Result<T, Failure> {
+fn failure<T>(contact: Reachability) -> Result<T, Failure> {
     Err(Failure { contact, message: "no response".into() })
 }
 
-impl World {
+impl SimulatedCluster {
     fn new(mode: Mode, killed: &[ServerId]) -> Self {
-        Self { mode, faults: killed.iter().map(|id| (*id, Contact::Refused)).collect() }
+        Self { mode, faults: killed.iter().map(|id| (*id, Reachability::Refused)).collect() }
     }
 
     /// Every combination of healthy, killed and hung servers.
@@ -59,7 +59,7 @@ impl World {
         let mut worlds = vec![Self::new(mode, &[])];
         for server in worlds[0].servers() {
             for mut world in worlds.clone() {
-                for fault in [Contact::Refused, Contact::Silent] {
+                for fault in [Reachability::Refused, Reachability::Silent] {
                     world.faults.insert(server, fault);
                     worlds.push(world.clone());
                 }
@@ -84,8 +84,7 @@ impl World {
         self.up(Role::Controller).first().copied().filter(|_| self.up(store).len() >= 2)
     }
 
-    /// The health that the check should report for this simulated cluster.
-    fn health(&self) -> Health {
+    fn expected_health(&self) -> Health {
         match self.active().is_some() && self.up(Role::Broker).len() >= 2 {
             false => Health::Failing,
             true if self.faults.is_empty() => Health::Healthy,
@@ -151,14 +150,14 @@ impl World {
         }
     }
 
-    fn local(&self) -> Local {
+    fn local(&self) -> LocalState {
         let server = |id: ServerId| LocalServer {
             endpoint: address(id),
-            pid: (self.faults.get(&id) != Some(&Contact::Refused)).then_some(7),
+            pid: (self.faults.get(&id) != Some(&Reachability::Refused)).then_some(7),
             metrics: Some("metrics:1".into()),
             directory_id: Some(format!("disk-{}", id.id)),
         };
-        Local {
+        LocalState {
             cluster_id: "id".into(),
             mode: self.mode.to_string(),
             servers: self.servers().into_iter().map(|id| (id, server(id))).collect(),
@@ -184,9 +183,9 @@ impl World {
         let view = self.view();
         if !self.up(Role::Broker).is_empty() {
             let (cluster_id, brokers) = (view.cluster_id.clone(), view.brokers.clone());
-            seen.listing = Some(Listing { cluster_id, brokers, controller_id: Some(1) });
+            seen.listing = Some(BrokerListing { cluster_id, brokers, controller_id: Some(1) });
             let relayed = self.active().map(|id| QuorumView::of_reply(&self.reply(id)));
-            seen.relayed = relayed.map_or(Relayed::TimedOut, Relayed::Described);
+            seen.relayed = relayed.map_or(RelayedQuorum::TimedOut, RelayedQuorum::Described);
             seen.view = Some(view.clone());
             seen.min_isr.insert("orders".into(), 2);
         }
@@ -213,8 +212,7 @@ impl World {
     }
 }
 
-/// The servers that the status reports problems for.
-fn blamed(status: &Status) -> Vec<ServerId> {
+fn servers_with_problems(status: &Status) -> Vec<ServerId> {
     let servers = status.reasons.iter().flat_map(|reason| {
         let role = match reason.subject {
             Subject::ZooKeeper => Role::ZooKeeper,
@@ -230,7 +228,8 @@ fn blamed(status: &Status) -> Vec<ServerId> {
 
 #[test]
 fn local_and_remote_verdicts_are_right_for_every_combination_of_failures() {
-    let worlds = [World::all(Mode::Raft), World::all(Mode::ZooKeeper)].concat();
+    let worlds =
+        [SimulatedCluster::all(Mode::Raft), SimulatedCluster::all(Mode::ZooKeeper)].concat();
     assert_eq!(worlds.len(), 3_usize.pow(6) + 3_usize.pow(9));
     for world in worlds {
         for access in [Access::Local, Access::WithSecret, Access::WithoutSecret] {
@@ -238,16 +237,22 @@ fn local_and_remote_verdicts_are_right_for_every_combination_of_failures() {
             let context =
                 || format!("{access:?} {world:?} {:?} {:?}", status.problems, status.unchecked);
             let is_blind = access == Access::WithoutSecret && world.mode == Mode::ZooKeeper;
-            if is_blind && world.health() != Health::Failing {
-                let brokers =
-                    World { faults: world.faults.clone().split_off(&ServerId::broker(0)), ..world };
-                assert_eq!(status.health, brokers.health(), "{}", context());
+            if is_blind && world.expected_health() != Health::Failing {
+                let brokers = SimulatedCluster {
+                    faults: world.faults.clone().split_off(&ServerId::broker(0)),
+                    ..world
+                };
+                assert_eq!(status.health, brokers.expected_health(), "{}", context());
                 assert_eq!(status.unchecked[0].subject, Subject::Controllers, "{}", context());
                 continue;
             }
-            assert_eq!(status.health, world.health(), "{}", context());
+            assert_eq!(status.health, world.expected_health(), "{}", context());
             if status.health != Health::Failing {
-                assert!(blamed(&status).iter().eq(world.faults.keys()), "{}", context());
+                assert!(
+                    servers_with_problems(&status).iter().eq(world.faults.keys()),
+                    "{}",
+                    context()
+                );
                 assert!(status.unchecked.is_empty(), "{}", context());
             }
         }
@@ -256,12 +261,13 @@ fn local_and_remote_verdicts_are_right_for_every_combination_of_failures() {
 
 #[test]
 fn a_running_server_can_stop_exactly_if_the_cluster_would_not_fail_without_it() {
-    let worlds = [World::all(Mode::Raft), World::all(Mode::ZooKeeper)].concat();
-    for world in worlds.into_iter().filter(|it| it.health() != Health::Failing) {
+    let worlds =
+        [SimulatedCluster::all(Mode::Raft), SimulatedCluster::all(Mode::ZooKeeper)].concat();
+    for world in worlds.into_iter().filter(|it| it.expected_health() != Health::Failing) {
         for server in world.servers().into_iter().filter(|it| !world.faults.contains_key(it)) {
             let mut without = world.clone();
-            without.faults.insert(server, Contact::Refused);
-            let is_safe = without.health() != Health::Failing;
+            without.faults.insert(server, Reachability::Refused);
+            let is_safe = without.expected_health() != Health::Failing;
             let check = |access| StopCheck::of(&world.observe(access), server, false);
             for access in [Access::Local, Access::WithSecret] {
                 assert_eq!(
@@ -278,8 +284,8 @@ fn a_running_server_can_stop_exactly_if_the_cluster_would_not_fail_without_it() 
 
 #[test]
 fn an_address_that_leads_to_another_broker_is_failing() {
-    let mut seen = World::new(Mode::Raft, &[]).observe(Access::WithoutSecret);
-    let storage = Storage { broker_id: Some(1), ..Default::default() };
+    let mut seen = SimulatedCluster::new(Mode::Raft, &[]).observe(Access::WithoutSecret);
+    let storage = BrokerStorage { broker_id: Some(1), ..Default::default() };
     seen.storage.insert("broker-2:1".into(), Ok(storage));
     let status = assess(&seen);
     assert_eq!((status.health, status.brokers[1].size_bytes), (Health::Failing, None));
@@ -303,8 +309,9 @@ fn contains(found: &Value, wanted: &Value) -> bool {
 }
 
 #[test]
-fn the_document_keeps_its_released_fields() {
-    let world = World::new(Mode::Raft, &[ServerId::controller(102), ServerId::broker(2)]);
+fn the_status_json_keeps_its_released_fields() {
+    let world =
+        SimulatedCluster::new(Mode::Raft, &[ServerId::controller(102), ServerId::broker(2)]);
     let mut seen = world.observe(Access::Local);
     let view = seen.view.as_mut().unwrap();
     view.brokers.remove(&3);
@@ -351,9 +358,9 @@ fn the_document_keeps_its_released_fields() {
 
 #[test]
 fn a_controller_that_hangs_is_not_active_although_the_others_still_name_it() {
-    let mut seen = World::new(Mode::Raft, &[]).observe(Access::Local);
-    seen.controllers.insert("controller-101:1".into(), failure(Contact::Silent));
-    seen.relayed = Relayed::TimedOut;
+    let mut seen = SimulatedCluster::new(Mode::Raft, &[]).observe(Access::Local);
+    seen.controllers.insert("controller-101:1".into(), failure(Reachability::Silent));
+    seen.relayed = RelayedQuorum::TimedOut;
     let status = assess(&seen);
     assert_eq!((status.health, status.controller), (Health::Failing, None));
     assert_eq!(status.controllers[0].role, ControllerRole::Down);
@@ -361,12 +368,12 @@ fn a_controller_that_hangs_is_not_active_although_the_others_still_name_it() {
 
 #[test]
 fn a_leader_that_cannot_commit_is_failing_although_a_follower_still_names_it() {
-    let world = World::new(Mode::Raft, &[ServerId::controller(102)]);
+    let world = SimulatedCluster::new(Mode::Raft, &[ServerId::controller(102)]);
     for access in [Access::Local, Access::WithSecret] {
         let mut seen = world.observe(access);
         let leader = DescribeQuorumReply { active_id: -1, ..world.reply(101) };
         seen.controllers.insert("controller-101:1".into(), Ok(leader));
-        seen.relayed = Relayed::TimedOut;
+        seen.relayed = RelayedQuorum::TimedOut;
         let status = assess(&seen);
         assert_eq!((status.health, status.controller), (Health::Failing, None));
         assert!(status.problems[0].contains("janus quorum recover"), "{:?}", status.problems);
@@ -375,17 +382,17 @@ fn a_leader_that_cannot_commit_is_failing_although_a_follower_still_names_it() {
 
 #[test]
 fn a_leader_without_followers_is_failing_before_it_steps_down() {
-    let mut seen = World::new(Mode::Raft, &[]).observe(Access::WithSecret);
+    let mut seen = SimulatedCluster::new(Mode::Raft, &[]).observe(Access::WithSecret);
     for address in ["controller-102:1", "controller-103:1"] {
-        seen.controllers.insert(address.into(), failure(Contact::Refused));
+        seen.controllers.insert(address.into(), failure(Reachability::Refused));
     }
     let problem = &assess(&seen).problems[0];
     assert!(problem.starts_with("the controllers have no majority: 1 of 3 running"), "{problem}");
 }
 
 #[test]
-fn a_controller_without_a_vote_gets_one_command() {
-    let world = World::new(Mode::Raft, &[ServerId::controller(103)]);
+fn a_non_voting_controller_gets_one_suggested_command() {
+    let world = SimulatedCluster::new(Mode::Raft, &[ServerId::controller(103)]);
     for access in [Access::Local, Access::WithSecret] {
         let mut seen = world.observe(access);
         let empty =
@@ -409,9 +416,9 @@ fn a_controller_without_a_vote_gets_one_command() {
 }
 
 #[test]
-fn a_controller_that_responds_but_is_cut_off_degrades_the_cluster() {
+fn a_responding_but_partitioned_controller_degrades_the_cluster() {
     for mode in [Mode::Raft, Mode::ZooKeeper] {
-        let world = World::new(mode, &[ServerId::controller(103)]);
+        let world = SimulatedCluster::new(mode, &[ServerId::controller(103)]);
         let mut seen = world.observe(Access::WithSecret);
         seen.controllers.insert("controller-103:1".into(), Ok(world.reply(103)));
         assert_eq!(
@@ -424,13 +431,13 @@ fn a_controller_that_responds_but_is_cut_off_degrades_the_cluster() {
 #[test]
 fn servers_behind_a_firewall_are_unchecked_and_not_down() {
     let hide_ensemble: fn(&mut Observation) =
-        |seen| seen.zookeeper.values_mut().for_each(|it| *it = failure(Contact::Silent));
+        |seen| seen.zookeeper.values_mut().for_each(|it| *it = failure(Reachability::Silent));
     let hide_controllers: fn(&mut Observation) =
-        |seen| seen.controllers.values_mut().for_each(|it| *it = failure(Contact::Refused));
+        |seen| seen.controllers.values_mut().for_each(|it| *it = failure(Reachability::Refused));
     let hide_brokers: fn(&mut Observation) =
-        |seen| seen.brokers.values_mut().for_each(|it| *it = failure(Contact::Refused));
+        |seen| seen.brokers.values_mut().for_each(|it| *it = failure(Reachability::Refused));
     let deny: fn(&mut Observation) =
-        |seen| (seen.relayed, seen.controllers) = (Relayed::Denied, BTreeMap::new());
+        |seen| (seen.relayed, seen.controllers) = (RelayedQuorum::Denied, BTreeMap::new());
     for (mode, hide, subject) in [
         (Mode::ZooKeeper, hide_ensemble, Subject::ZooKeeper),
         (Mode::ZooKeeper, hide_controllers, Subject::Controllers),
@@ -438,7 +445,7 @@ fn servers_behind_a_firewall_are_unchecked_and_not_down() {
         (Mode::Raft, hide_brokers, Subject::Brokers),
         (Mode::Raft, deny, Subject::Controllers),
     ] {
-        let mut seen = World::new(mode, &[]).observe(Access::WithSecret);
+        let mut seen = SimulatedCluster::new(mode, &[]).observe(Access::WithSecret);
         hide(&mut seen);
         let status = assess(&seen);
         let unchecked: Vec<Subject> = status.unchecked.iter().map(|it| it.subject).collect();
@@ -450,24 +457,24 @@ fn settings(text: &str) -> config::Settings {
     config::Settings::from_text(&format!("node.id=1\n{text}"), "test", &[]).unwrap()
 }
 
-fn configured(text: &str) -> Configured {
+fn broker_config(text: &str) -> BrokerConfig {
     let settings = settings(text);
     let compared = config::compared::values(|key| settings.text_by_name(key));
-    Configured { compared, controller_count: 3, ..Default::default() }
+    BrokerConfig { compared, controller_count: 3, ..Default::default() }
 }
 
 #[test]
 fn servers_that_disagree_on_a_setting_are_named() {
     for mode in [Mode::Raft, Mode::ZooKeeper] {
-        let mut seen = World::new(mode, &[]).observe(Access::WithSecret);
+        let mut seen = SimulatedCluster::new(mode, &[]).observe(Access::WithSecret);
         assert_eq!(assess(&seen).uncompared.len(), 2);
         let files = [(1, "log.retention.hours=-1"), (2, "log.retention.ms=-1"), (3, "")];
-        seen.configured = files.map(|(id, text)| (id, configured(text))).into();
+        seen.configured = files.map(|(id, text)| (id, broker_config(text))).into();
         seen.configured.get_mut(&1).unwrap().dynamic.insert("min.insync.replicas".into());
         for reply in seen.controllers.values_mut().flatten() {
             let own = if reply.answered_by == 102 { "super.users=User:a" } else { "" };
             let file = settings(&format!("ssl.client.auth=required\nmin.insync.replicas=2\n{own}"));
-            for it in config::compared::of_controller(&file) {
+            for it in config::compared::controller_values(&file) {
                 let (key, is_default) = (it.key.into(), it.is_default);
                 reply.settings.push(grpc::Setting { key, value: it.value, is_default });
             }
@@ -487,8 +494,8 @@ fn servers_that_disagree_on_a_setting_are_named() {
 #[test]
 fn a_full_disk_is_the_named_cause_with_and_without_the_secret() {
     for access in [Access::Local, Access::WithSecret, Access::WithoutSecret] {
-        let mut seen = World::new(Mode::Raft, &[]).observe(access);
-        let full = Storage {
+        let mut seen = SimulatedCluster::new(Mode::Raft, &[]).observe(access);
+        let full = BrokerStorage {
             full_directories: vec!["/disk".into()],
             is_stopping: Some(true),
             ..Default::default()
@@ -497,7 +504,7 @@ fn a_full_disk_is_the_named_cause_with_and_without_the_secret() {
         seen.storage.insert("broker-2:1".into(), Ok(full.clone()));
         assert_eq!(assess(&seen).problems[0], "broker 2 is fenced: out of disk space");
 
-        let leader = Storage { read_only: vec!["orders-0".into()], ..full };
+        let leader = BrokerStorage { read_only: vec!["orders-0".into()], ..full };
         seen.storage.insert("broker-1:1".into(), Ok(leader));
         let status = assess(&seen);
         assert_eq!(
@@ -509,34 +516,34 @@ fn a_full_disk_is_the_named_cause_with_and_without_the_secret() {
             "broker 1 rejects writes to orders-0 because a disk is full"
         );
     }
-    let mut seen = World::new(Mode::Raft, &[]).observe(Access::WithoutSecret);
-    let of_old_release = Storage { strays: Some(0), ..Default::default() };
+    let mut seen = SimulatedCluster::new(Mode::Raft, &[]).observe(Access::WithoutSecret);
+    let of_old_release = BrokerStorage { strays: Some(0), ..Default::default() };
     seen.storage.insert("broker-1:1".into(), Ok(of_old_release));
     assert_eq!(assess(&seen).unchecked[0].summary, "1 broker was not checked for full disks");
 }
 
 #[test]
 fn a_bootstrap_address_without_a_broker_is_reported() {
-    let mut seen = World::new(Mode::Raft, &[]).observe(Access::WithSecret);
+    let mut seen = SimulatedCluster::new(Mode::Raft, &[]).observe(Access::WithSecret);
     seen.bootstrap = vec!["broker-1:1".into(), "other:1".into()];
-    seen.brokers.insert("other:1".into(), failure(Contact::Refused));
+    seen.brokers.insert("other:1".into(), failure(Reachability::Refused));
     let summary = "no broker of this cluster responds at other:1";
     assert_eq!(assess(&seen).unchecked[0].summary, summary);
-    seen.configured.insert(1, configured("default.replication.factor=4"));
+    seen.configured.insert(1, broker_config("default.replication.factor=4"));
     let status = assess(&seen);
     assert_eq!((status.health, &*status.reasons[0].summary), (Health::Degraded, summary));
 }
 
 #[test]
 fn a_quorum_that_was_recovered_with_one_voter_is_degraded() {
-    let world = World::new(Mode::Raft, &[ServerId::controller(102)]);
+    let world = SimulatedCluster::new(Mode::Raft, &[ServerId::controller(102)]);
     for access in [Access::WithSecret, Access::WithoutSecret] {
         let (mut seen, mut alone) = (world.observe(access), world.reply(101));
         alone.members.truncate(1);
-        seen.relayed = Relayed::Described(QuorumView::of_reply(&alone));
+        seen.relayed = RelayedQuorum::Described(QuorumView::of_reply(&alone));
         seen.controllers.values_mut().flatten().for_each(|it| *it = alone.clone());
         assert_eq!(assess(&seen).health, Health::Healthy);
-        seen.configured.insert(1, configured(""));
+        seen.configured.insert(1, broker_config(""));
         let status = assess(&seen);
         assert_eq!(status.health, Health::Degraded);
         assert!(status.problems[0].starts_with("the quorum has 1 voter"), "{:?}", status.problems);
@@ -545,9 +552,10 @@ fn a_quorum_that_was_recovered_with_one_voter_is_degraded() {
 
 #[test]
 fn kafka_with_zookeeper_has_its_controller_among_the_brokers() {
-    let world = World::new(Mode::ZooKeeper, &[ServerId::zookeeper(3), ServerId::broker(2)]);
+    let world =
+        SimulatedCluster::new(Mode::ZooKeeper, &[ServerId::zookeeper(3), ServerId::broker(2)]);
     let mut seen = world.observe(Access::WithSecret);
-    (seen.relayed, seen.controllers) = (Relayed::Unsupported, BTreeMap::new());
+    (seen.relayed, seen.controllers) = (RelayedQuorum::Unsupported, BTreeMap::new());
     seen.listing.as_mut().unwrap().brokers.remove(&2);
     seen.view.as_mut().unwrap().brokers.remove(&2);
     assert_eq!(assess(&seen).unchecked[0].summary, "the metadata store was not checked");
@@ -563,8 +571,8 @@ fn kafka_with_zookeeper_has_its_controller_among_the_brokers() {
 
 #[test]
 fn a_leader_that_hangs_is_failing_until_it_is_replaced() {
-    let mut seen = World::new(Mode::Raft, &[]).observe(Access::WithoutSecret);
-    seen.brokers.insert("broker-1:1".into(), failure(Contact::Silent));
+    let mut seen = SimulatedCluster::new(Mode::Raft, &[]).observe(Access::WithoutSecret);
+    seen.brokers.insert("broker-1:1".into(), failure(Reachability::Silent));
     let expected =
         ["1 partition has a leader that does not respond: orders-0", "broker 1 does not respond"];
     assert_eq!(assess(&seen).problems, expected);
@@ -585,7 +593,7 @@ fn the_brokers_that_block_an_election_are_named_with_the_remedy() {
             Record::from(unverified),
             Record::Topic(Topic { name: "orders".into(), id: Uuid::max(), partitions: 1 }),
         ]);
-        let mut seen = World::new(Mode::Raft, &[]).observe(Access::WithSecret);
+        let mut seen = SimulatedCluster::new(Mode::Raft, &[]).observe(Access::WithSecret);
         seen.view.as_mut().unwrap().partitions = View::of_image(&image).partitions;
         assess(&seen).problems
     };

@@ -16,7 +16,7 @@ mod tests;
 /// The shell script that finds Java and ZooKeeper on a deployed host.
 pub(crate) const FIND_ZOOKEEPER: &str = include_str!("find-zookeeper.sh");
 /// The names and contents of the logging configuration files that must be on the class path of
-/// [`ZooKeeper::Release`].
+/// [`ZooKeeperInstallation::Release`].
 pub(crate) const LOGGING: [(&str, &str); 2] = [
     ("logback.xml", include_str!("logback.xml")),
     ("log4j.properties", include_str!("log4j.properties")),
@@ -66,7 +66,7 @@ pub(crate) enum NotFound {
 
 /// A directory with ZooKeeper's jars.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum ZooKeeper {
+pub(crate) enum ZooKeeperInstallation {
     /// Debian's ZooKeeper package. Its jar directory is shared with other packages, so the
     /// ZooKeeper jar's manifest lists the dependencies.
     Package(PathBuf),
@@ -74,7 +74,7 @@ pub(crate) enum ZooKeeper {
     Release(PathBuf),
 }
 
-impl ZooKeeper {
+impl ZooKeeperInstallation {
     fn in_home(home: &Path) -> Option<Self> {
         if home.join("zookeeper.jar").is_file() {
             return Some(Self::Package(home.to_owned()));
@@ -127,39 +127,44 @@ impl Search {
     pub(crate) fn java(&self) -> Result<PathBuf, NotFound> {
         let in_home =
             |(name, homes): Location| (name, homes.iter().map(|it| it.join("bin")).collect());
-        let mut places = vec![in_home(self.named_by("JAVA_HOME")), ("PATH".into(), self.path())];
-        places.extend(JAVA_HOMES.map(|it| in_home(self.usual(it))));
-        first(places, |bin| Some(bin.join("java")).filter(|it| is_executable(it)))
+        let mut places =
+            vec![in_home(self.location_from_variable("JAVA_HOME")), ("PATH".into(), self.path())];
+        places.extend(JAVA_HOMES.map(|it| in_home(self.location_from_pattern(it))));
+        find_first(places, |bin| Some(bin.join("java")).filter(|it| is_executable(it)))
             .map_err(NotFound::Java)
     }
 
     /// Finds ZooKeeper's jars, falling back to those bundled with Kafka.
-    pub(crate) fn zookeeper(&self) -> Result<ZooKeeper, NotFound> {
+    pub(crate) fn zookeeper(&self) -> Result<ZooKeeperInstallation, NotFound> {
         if let Some(home) = self.variable("ZOOKEEPER_HOME").map(Path::new) {
             let package =
                 (home == self.root.join(PACKAGE_HOME)).then(|| self.root.join(PACKAGE_JARS));
-            let found = ZooKeeper::in_home(home).or_else(|| ZooKeeper::in_home(&package?));
+            let found = ZooKeeperInstallation::in_home(home)
+                .or_else(|| ZooKeeperInstallation::in_home(&package?));
             return found.ok_or_else(|| NotFound::Home(home.display().to_string()));
         }
         let places = vec![
-            self.named_by("ZOOKEEPER_HOME"),
-            self.home_of("zkServer.sh"),
-            self.usual(PACKAGE_JARS),
+            self.location_from_variable("ZOOKEEPER_HOME"),
+            self.location_from_script("zkServer.sh"),
+            self.location_from_pattern(PACKAGE_JARS),
             self.newest_first(&ZOOKEEPER_HOMES),
-            self.named_by("KAFKA_HOME"),
-            self.home_of("zookeeper-server-start.sh"),
+            self.location_from_variable("KAFKA_HOME"),
+            self.location_from_script("zookeeper-server-start.sh"),
             self.newest_first(&KAFKA_HOMES),
         ];
-        first(places, ZooKeeper::in_home).map_err(NotFound::ZooKeeper)
+        find_first(places, ZooKeeperInstallation::in_home).map_err(NotFound::ZooKeeper)
     }
 
     /// Returns the ZooKeeper installation named in the file `record`, or searches for one if the
     /// file is missing. A server must always restart with the same installation, because ZooKeeper
     /// 3.8.0 silently skips transactions in logs written by later versions.
-    pub(crate) fn recorded_zookeeper(&self, record: &Path) -> Result<ZooKeeper, NotFound> {
+    pub(crate) fn recorded_zookeeper(
+        &self,
+        record: &Path,
+    ) -> Result<ZooKeeperInstallation, NotFound> {
         let Ok(home) = fs::read_to_string(record) else { return self.zookeeper() };
         let home = home.trim_end_matches('\n');
-        ZooKeeper::in_home(Path::new(home)).ok_or_else(|| NotFound::Recorded {
+        ZooKeeperInstallation::in_home(Path::new(home)).ok_or_else(|| NotFound::Recorded {
             home: home.to_owned(),
             record: record.display().to_string(),
         })
@@ -174,7 +179,7 @@ impl Search {
         self.variable("PATH").into_iter().flat_map(env::split_paths).collect()
     }
 
-    fn named_by(&self, variable: &str) -> Location {
+    fn location_from_variable(&self, variable: &str) -> Location {
         match self.variable(variable).map(PathBuf::from) {
             Some(home) => (format!("{variable} ({})", home.display()), vec![home]),
             None => (format!("{variable} (not set)"), Vec::new()),
@@ -183,7 +188,7 @@ impl Search {
 
     /// Finds an installation directory by looking up `script` on the `PATH` and following symlinks
     /// to the `bin/` directory that contains it.
-    fn home_of(&self, script: &str) -> Location {
+    fn location_from_script(&self, script: &str) -> Location {
         let found = self.path().into_iter().map(|it| it.join(script)).find(|it| is_executable(it));
         let home = found.and_then(|it| Some(it.canonicalize().ok()?.ancestors().nth(2)?.into()));
         (format!("PATH ({script})"), Vec::from_iter(home))
@@ -191,15 +196,16 @@ impl Search {
 
     /// Combines the directories that match `patterns` into one location, newest ZooKeeper first.
     fn newest_first(&self, patterns: &[&str]) -> Location {
-        let (names, homes): (Vec<_>, Vec<_>) = patterns.iter().map(|it| self.usual(it)).unzip();
+        let (names, homes): (Vec<_>, Vec<_>) =
+            patterns.iter().map(|it| self.location_from_pattern(it)).unzip();
         let mut homes = homes.concat();
         homes.sort_by_cached_key(|home| {
-            Reverse(ZooKeeper::in_home(home).and_then(|it| it.version()))
+            Reverse(ZooKeeperInstallation::in_home(home).and_then(|it| it.version()))
         });
         (names.join(", "), homes)
     }
 
-    fn usual(&self, pattern: &str) -> Location {
+    fn location_from_pattern(&self, pattern: &str) -> Location {
         let path = self.root.join(pattern);
         let name = path.display().to_string();
         let homes = match (name.strip_suffix('*'), path.parent()) {
@@ -226,7 +232,10 @@ fn server_version(jars: &Path) -> Option<Vec<u32>> {
 }
 
 /// Returns the first match of `find` in `places`. The error lists the places searched.
-fn first<T>(places: Vec<Location>, find: impl Fn(&Path) -> Option<T>) -> Result<T, Vec<String>> {
+fn find_first<T>(
+    places: Vec<Location>,
+    find: impl Fn(&Path) -> Option<T>,
+) -> Result<T, Vec<String>> {
     let found = places.iter().flat_map(|(_, directories)| directories).find_map(|it| find(it));
     found.ok_or_else(|| places.into_iter().map(|(name, _)| name).collect())
 }

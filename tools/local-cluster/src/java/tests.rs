@@ -9,12 +9,12 @@ use super::*;
 
 /// A fake machine to search for Java and ZooKeeper: a temporary root directory with `PATH` set to
 /// its `bin` subdirectory.
-struct Machine {
+struct FakeMachine {
     search: Search,
     _root: TempDir,
 }
 
-impl Machine {
+impl FakeMachine {
     fn new() -> Self {
         let root = tempfile::tempdir().unwrap();
         let search = Search { root: root.path().canonicalize().unwrap(), variables: Vec::new() };
@@ -67,9 +67,9 @@ impl Machine {
 
 #[test]
 fn each_zookeeper_takes_precedence_over_those_before_it() {
-    let mut machine = Machine::new();
+    let mut machine = FakeMachine::new();
     machine.add("bin/java");
-    let check = |machine: &Machine, class_path: &str| {
+    let check = |machine: &FakeMachine, class_path: &str| {
         assert_eq!(machine.find(), format!("/bin/java\n{class_path}\n"));
     };
     machine.add("opt/kafka_2.13-3.9.1/libs/zookeeper-3.8.4.jar");
@@ -96,7 +96,7 @@ fn each_zookeeper_takes_precedence_over_those_before_it() {
 
 #[test]
 fn debians_scripts_lead_to_its_jars_although_they_are_elsewhere() {
-    let mut machine = Machine::new();
+    let mut machine = FakeMachine::new();
     machine.add("bin/java");
     machine.add("usr/share/java/zookeeper.jar");
     machine.link("zkServer.sh", &machine.add("usr/share/zookeeper/bin/zkServer.sh"));
@@ -106,7 +106,7 @@ fn debians_scripts_lead_to_its_jars_although_they_are_elsewhere() {
 
 #[test]
 fn each_java_takes_precedence_over_those_before_it() {
-    let mut machine = Machine::new();
+    let mut machine = FakeMachine::new();
     machine.add("usr/share/java/zookeeper.jar");
     machine.set("JAVA_HOME", "jdk");
     for java in
@@ -119,7 +119,7 @@ fn each_java_takes_precedence_over_those_before_it() {
 
 #[test]
 fn errors_name_the_places_and_the_variable() {
-    let machine = Machine::new();
+    let machine = FakeMachine::new();
     // Add two jars that the search must ignore, because neither contains a ZooKeeper server.
     machine.add("opt/kafka/libs/kafka_2.13-4.3.0.jar");
     machine.add("opt/zookeeper/lib/zookeeper-jute-3.9.3.jar");
@@ -143,7 +143,7 @@ fn errors_name_the_places_and_the_variable() {
 
 #[test]
 fn a_server_keeps_the_zookeeper_that_it_first_started_with() {
-    let machine = Machine::new();
+    let machine = FakeMachine::new();
     let jar = machine.add("opt/kafka/libs/zookeeper-3.8.4.jar");
     let record = machine.search.root.join("installation");
     let first = machine.search.recorded_zookeeper(&record).unwrap();
@@ -160,7 +160,7 @@ fn a_server_keeps_the_zookeeper_that_it_first_started_with() {
 
 #[test]
 fn a_mistyped_zookeeper_home_does_not_select_another_installation() {
-    let mut machine = Machine::new();
+    let mut machine = FakeMachine::new();
     machine.add("bin/java");
     machine.add("usr/share/java/zookeeper.jar");
     machine.set("ZOOKEEPER_HOME", "mistyped");
@@ -171,7 +171,7 @@ fn a_mistyped_zookeeper_home_does_not_select_another_installation() {
 
 #[test]
 fn the_newest_release_is_chosen() {
-    let machine = Machine::new();
+    let machine = FakeMachine::new();
     machine.add("bin/java");
     for (home, version) in [
         ("opt/zookeeper", "3.4.14"),
@@ -186,7 +186,7 @@ fn the_newest_release_is_chosen() {
 
 #[test]
 fn a_deployment_skips_a_java_that_its_unit_cannot_use() {
-    let mut machine = Machine::new();
+    let mut machine = FakeMachine::new();
     machine.add("usr/share/java/zookeeper.jar");
     machine.link("java", &machine.add("home/me/.sdkman/java/bin/java"));
     machine.set("JAVA_HOME", "home/me/.sdkman/java");

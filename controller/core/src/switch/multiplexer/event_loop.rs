@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture};
-use metadata::switch::{Hint, Seen};
+use metadata::switch::{StoreHint, StoreObservation};
 use metadata::target::{check_origin, is_empty};
 use metadata::{BrokerId, Leadership, ModeRecord, Store};
 use tokio::sync::watch;
@@ -22,14 +22,14 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tracing::info;
 
 use super::search::find_newer_hint;
-use super::step::{Current, Step};
-use super::{Inner, Opened, StoreMultiplexer};
+use super::step::{CurrentStores, Step};
+use super::{Inner, OpenStore, StoreMultiplexer};
 use crate::peers::Peers;
 use crate::quorum::StoreError;
-use crate::switch::Stores;
-use crate::switch::copy::{Copy, Copying};
-use crate::switch::progress::Prepared;
-use crate::watch::Publication;
+use crate::switch::StoreProvider;
+use crate::switch::copy::{CopyTask, CopyTaskHandle};
+use crate::switch::progress::BrokerReadiness;
+use crate::watch::MetadataPublisher;
 
 /// The backoff before retrying a failed operation, such as opening a metadata store.
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
@@ -41,54 +41,54 @@ const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 enum Event {
-    Home(Change),
+    Home(StoreEvent),
     TargetChanged,
     /// A metadata recovery has asked this controller to use different metadata stores.
     MoveRequested,
     /// The other controllers have responded to the query for the current metadata store. Contains
     /// the store that they reported, if it is newer than this controller's.
-    PeersAnswered(Option<Hint>),
-    StepEnded(Result<Completed, StoreError>),
+    PeersAnswered(Option<StoreHint>),
+    StepEnded(Result<StepResult, StoreError>),
     RetryDue,
     CopyFailed,
 }
 
 /// An event from an open metadata store.
-enum Change {
+enum StoreEvent {
     LeadershipOrLeases,
     Mode,
     Stopped,
 }
 
 /// The result of a finished [`Step`], such as opening or closing a metadata store.
-enum Completed {
-    CopyFinished(Hint),
-    Persisted(Hint),
+enum StepResult {
+    CopyFinished(StoreHint),
+    Persisted(StoreHint),
     CopyStopped,
     TargetClosed,
-    HomeOpened(Arc<Opened>),
+    HomeOpened(Arc<OpenStore>),
     TargetChecked(Store, u32),
-    TargetOpened(Arc<Opened>),
+    TargetOpened(Arc<OpenStore>),
 }
 
 /// A [`Step`] whose I/O is in progress, such as opening a metadata store.
-struct Running<'a> {
-    io: BoxFuture<'a, Result<Completed, StoreError>>,
+struct RunningStep<'a> {
+    io: BoxFuture<'a, Result<StepResult, StoreError>>,
     /// Whether `io` has no side effects, and so is safe to cancel.
     is_read_only: bool,
 }
 
 /// An open metadata store, with the watch channels that report its changes.
-struct Watched {
-    opened: Arc<Opened>,
+struct WatchedStore {
+    opened: Arc<OpenStore>,
     leadership: watch::Receiver<Leadership>,
     lease_holders: Option<watch::Receiver<BTreeSet<BrokerId>>>,
     mode: watch::Receiver<Option<Arc<ModeRecord>>>,
     has_stopped: bool,
 }
 
-impl Watched {
-    fn new(opened: Arc<Opened>) -> Self {
+impl WatchedStore {
+    fn new(opened: Arc<OpenStore>) -> Self {
         let quorum = &opened.quorum;
         let (leadership, lease_holders) = (quorum.store().leadership(), quorum.lease_holders());
         Self { leadership, lease_holders, mode: quorum.mode(), has_stopped: false, opened }
@@ -102,16 +102,16 @@ impl Watched {
         self.mode.borrow_and_update().clone()
     }
 
-    async fn changed(&mut self) -> Change {
+    async fn changed(&mut self) -> StoreEvent {
         let leases = OptionFuture::from(self.lease_holders.as_mut().map(|it| it.changed()));
         tokio::select! {
             biased;
             changed = self.leadership.changed(), if !self.has_stopped => {
                 self.has_stopped = changed.is_err();
-                if self.has_stopped { Change::Stopped } else { Change::LeadershipOrLeases }
+                if self.has_stopped { StoreEvent::Stopped } else { StoreEvent::LeadershipOrLeases }
             }
-            Ok(()) = self.mode.changed() => Change::Mode,
-            Some(Ok(())) = leases => Change::LeadershipOrLeases,
+            Ok(()) = self.mode.changed() => StoreEvent::Mode,
+            Some(Ok(())) = leases => StoreEvent::LeadershipOrLeases,
             else => pending().await,
         }
     }
@@ -120,41 +120,41 @@ impl Watched {
 pub(super) struct EventLoop<'a> {
     shared: &'a Inner,
     peers: &'a Peers,
-    publication: &'a Arc<Publication>,
-    home: Watched,
-    target: Option<Watched>,
-    copying: Copying,
-    requested_hint: watch::Receiver<Option<Hint>>,
+    publication: &'a Arc<MetadataPublisher>,
+    home: WatchedStore,
+    target: Option<WatchedStore>,
+    copying: CopyTaskHandle,
+    requested_hint: watch::Receiver<Option<StoreHint>>,
     /// The most recent report from another controller that the metadata has moved to a newer store.
     /// It is kept here in case writing it to disk fails.
-    peer_hint: Option<Hint>,
+    peer_hint: Option<StoreHint>,
     /// The on-disk record of which metadata stores to open, or `None` if writing it failed.
-    persisted: Option<Hint>,
+    persisted: Option<StoreHint>,
     /// The metadata stores that this loop is in the process of opening or switching to.
-    goal: Option<Hint>,
+    goal: Option<StoreHint>,
     /// Whether to recompute `goal`, the metadata stores that should be open, after a new event.
     is_goal_outdated: bool,
-    running: Option<Running<'a>>,
+    running: Option<RunningStep<'a>>,
     retry_at: Option<Instant>,
     /// The pending query that asks the other controllers which store holds the metadata. It is kept
     /// across loop iterations, because frequent events from an obsolete store would otherwise keep
     /// restarting it.
-    search: BoxFuture<'a, Option<Hint>>,
+    search: BoxFuture<'a, Option<StoreHint>>,
 }
 
 impl<'a> EventLoop<'a> {
     pub(super) fn new(
         multiplexer: &'a StoreMultiplexer,
         peers: &'a Peers,
-        publication: &'a Arc<Publication>,
+        publication: &'a Arc<MetadataPublisher>,
     ) -> Self {
         Self {
             shared: &multiplexer.0,
             peers,
             publication,
-            home: Watched::new(multiplexer.home()),
+            home: WatchedStore::new(multiplexer.current_store()),
             target: None,
-            copying: Copying::default(),
+            copying: CopyTaskHandle::default(),
             requested_hint: multiplexer.0.requested_hint.subscribe(),
             peer_hint: None,
             persisted: Some(multiplexer.hint()),
@@ -168,19 +168,19 @@ impl<'a> EventLoop<'a> {
 
     /// Runs the event loop. Returns only if the serving store stops unexpectedly.
     pub(super) async fn run(mut self) {
-        self.schedule_search(Duration::ZERO);
+        self.schedule_hint_search(Duration::ZERO);
         loop {
             self.publish();
             if self.shared.stores.is_some() {
                 self.advance();
             }
             match self.next_event().await {
-                Event::Home(Change::Stopped)
+                Event::Home(StoreEvent::Stopped)
                     if !self.home.opened.closing.load(Ordering::Relaxed) =>
                 {
                     return;
                 }
-                Event::Home(Change::Mode) => self.is_goal_outdated = true,
+                Event::Home(StoreEvent::Mode) => self.is_goal_outdated = true,
                 Event::Home(_) | Event::TargetChanged | Event::CopyFailed => {}
                 Event::MoveRequested => (self.is_goal_outdated, self.retry_at) = (true, None),
                 Event::PeersAnswered(Some(hint)) => {
@@ -188,11 +188,11 @@ impl<'a> EventLoop<'a> {
                         (Some(hint), true, None);
                     // Back off before asking again, to avoid a busy loop if the reported store
                     // cannot be used.
-                    self.schedule_search(RETRY_BACKOFF);
+                    self.schedule_hint_search(RETRY_BACKOFF);
                 }
                 Event::PeersAnswered(None) => {
                     self.shared.state.send_modify(|it| it.peers_queried = true);
-                    self.schedule_search(Duration::ZERO);
+                    self.schedule_hint_search(Duration::ZERO);
                 }
                 Event::StepEnded(Ok(completed)) => self.complete(completed),
                 Event::StepEnded(Err(reason)) => {
@@ -210,7 +210,7 @@ impl<'a> EventLoop<'a> {
         let event = tokio::select! {
             biased;
             change = self.home.changed() => Event::Home(change),
-            Some(_) = OptionFuture::from(self.target.as_mut().map(Watched::changed)) => {
+            Some(_) = OptionFuture::from(self.target.as_mut().map(WatchedStore::changed)) => {
                 Event::TargetChanged
             }
             Some(result) = OptionFuture::from(self.running.as_mut().map(|it| &mut it.io)) => {
@@ -219,13 +219,13 @@ impl<'a> EventLoop<'a> {
             Ok(()) = self.requested_hint.changed() => Event::MoveRequested,
             hint = &mut self.search => Event::PeersAnswered(hint),
             Some(()) = OptionFuture::from(self.retry_at.map(sleep_until)) => Event::RetryDue,
-            () = self.copying.failed() => Event::CopyFailed,
+            () = self.copying.wait_for_failure() => Event::CopyFailed,
         };
         self.running.take_if(|_| matches!(event, Event::StepEnded(_)));
         event
     }
 
-    fn stores(&self) -> &'a Arc<dyn Stores> {
+    fn stores(&self) -> &'a Arc<dyn StoreProvider> {
         self.shared.stores.as_ref().expect("a multiplexer with a fixed store takes no steps")
     }
 
@@ -240,9 +240,11 @@ impl<'a> EventLoop<'a> {
         // controller uses that set to fence brokers.
         send_if_changed(&shared.lease_holders, self.home.lease_holders());
         send_if_changed(&shared.leadership, leadership);
-        shared.progress.set_prepared(match &self.target {
-            None => Prepared::Unknown,
-            Some(target) => target.lease_holders().map_or(Prepared::All, Prepared::Only),
+        shared.progress.set_broker_readiness(match &self.target {
+            None => BrokerReadiness::Unknown,
+            Some(target) => {
+                target.lease_holders().map_or(BrokerReadiness::All, BrokerReadiness::Only)
+            }
         });
     }
 
@@ -264,86 +266,86 @@ impl<'a> EventLoop<'a> {
             // Clear the problem shown by `janus mode status`, which concerned the previous stores.
             self.shared.progress.report().problem.clear();
         }
-        let goal = self.choose_goal();
+        let goal = self.choose_wanted_stores();
         match self.next_step(&goal) {
             Some(step) => self.start(step, goal),
-            None => self.lead_copy(goal.lost_before),
+            None => self.update_copy_task(goal.lost_before),
         }
     }
 
     /// Determines which metadata stores should be open, from the mode records in the open stores,
     /// the other controllers' responses, and any recovery request.
-    fn choose_goal(&mut self) -> Hint {
+    fn choose_wanted_stores(&mut self) -> StoreHint {
         self.is_goal_outdated = false;
-        let (home, target) = (self.home.mode(), self.target.as_mut().and_then(Watched::mode));
+        let (home, target) = (self.home.mode(), self.target.as_mut().and_then(WatchedStore::mode));
         let requested = self.requested_hint.borrow_and_update().clone();
         let seen = [
-            home.as_deref().map(Seen::Home),
-            target.as_deref().map(Seen::Target),
-            self.peer_hint.as_ref().map(Seen::Peer),
-            requested.as_ref().map(Seen::Peer),
+            home.as_deref().map(StoreObservation::Home),
+            target.as_deref().map(StoreObservation::Target),
+            self.peer_hint.as_ref().map(StoreObservation::Peer),
+            requested.as_ref().map(StoreObservation::Peer),
         ];
         let known = self.shared.state.borrow().hint.clone();
-        seen.into_iter().flatten().fold(known, |hint, seen| hint.learn(seen))
+        seen.into_iter().flatten().fold(known, |hint, seen| hint.updated_with(seen))
     }
 
-    fn next_step(&self, goal: &Hint) -> Option<Step> {
+    fn next_step(&self, goal: &StoreHint) -> Option<Step> {
         let (home, target) = (self.home.opened.id(), self.target.as_ref().map(|it| it.opened.id()));
-        Current { persisted: self.persisted.as_ref(), home, target }.next_step(goal)
+        CurrentStores { persisted: self.persisted.as_ref(), home, target }.next_step(goal)
     }
 
-    fn start(&mut self, step: Step, goal: Hint) {
+    fn start(&mut self, step: Step, goal: StoreHint) {
         let (stores, home) = (self.stores(), self.home.opened.clone());
         self.goal = Some(goal.clone());
         match step {
             Step::PromoteTarget => {
                 let mut copying = take(&mut self.copying);
-                self.perform(async move {
+                self.start_io(async move {
                     copying.finish().await;
-                    Ok(Completed::CopyFinished(goal))
+                    Ok(StepResult::CopyFinished(goal))
                 });
             }
             Step::Persist => {
                 self.persisted = None;
-                self.perform(async move {
-                    stores.remember(&goal).await?;
-                    Ok(Completed::Persisted(goal))
+                self.start_io(async move {
+                    stores.persist_hint(&goal).await?;
+                    Ok(StepResult::Persisted(goal))
                 });
             }
             Step::CloseTarget => {
                 let mut copying = take(&mut self.copying);
-                self.perform(async move {
+                self.start_io(async move {
                     copying.stop().await;
-                    Ok(Completed::CopyStopped)
+                    Ok(StepResult::CopyStopped)
                 });
             }
-            Step::ReplaceHome => self.perform(async move {
-                log_move(&goal);
+            Step::ReplaceHome => self.start_io(async move {
+                log_store_change(&goal);
                 // Close the old metadata store before opening the new one, so that their sessions
                 // do not overlap.
                 home.close().await;
-                let quorum = stores.open(&goal.home_to_open(), goal.generation).await?;
-                Ok(Completed::HomeOpened(Opened::new(goal.home, goal.generation, quorum)))
+                let quorum = stores.open(&goal.store_to_open(), goal.generation).await?;
+                Ok(StepResult::HomeOpened(OpenStore::new(goal.home, goal.generation, quorum)))
             }),
             Step::PrepareTarget(target) => {
                 let io = async move {
                     check_target(&**stores, &home, &target).await?;
-                    Ok(Completed::TargetChecked(target, goal.generation + 1))
+                    Ok(StepResult::TargetChecked(target, goal.generation + 1))
                 };
-                self.running = Some(Running { io: io.boxed(), is_read_only: true });
+                self.running = Some(RunningStep { io: io.boxed(), is_read_only: true });
             }
         }
     }
 
-    fn perform(&mut self, io: impl Future<Output = Result<Completed, StoreError>> + Send + 'a) {
-        self.running = Some(Running { io: io.boxed(), is_read_only: false });
+    fn start_io(&mut self, io: impl Future<Output = Result<StepResult, StoreError>> + Send + 'a) {
+        self.running = Some(RunningStep { io: io.boxed(), is_read_only: false });
     }
 
-    fn complete(&mut self, completed: Completed) {
+    fn complete(&mut self, completed: StepResult) {
         let (stores, mut hint) = (self.stores(), self.shared.state.borrow().hint.clone());
         match completed {
-            Completed::CopyFinished(goal) => {
-                log_move(&goal);
+            StepResult::CopyFinished(goal) => {
+                log_store_change(&goal);
                 let target = self.target.take().expect("only an open target is promoted");
                 let old = std::mem::replace(&mut self.home, target).opened;
                 let (stores, generation) = (stores.clone(), goal.generation);
@@ -353,23 +355,23 @@ impl<'a> EventLoop<'a> {
                 });
                 (hint, self.is_goal_outdated) = (goal, true);
             }
-            Completed::Persisted(goal) => (self.persisted, hint) = (Some(goal.clone()), goal),
-            Completed::CopyStopped => {
+            StepResult::Persisted(goal) => (self.persisted, hint) = (Some(goal.clone()), goal),
+            StepResult::CopyStopped => {
                 let target = self.target.take().expect("only an open target is closed").opened;
                 info!("Closing {}, which is no longer needed", describe(&target.store));
-                self.perform(async move {
+                self.start_io(async move {
                     target.close().await;
-                    Ok(Completed::TargetClosed)
+                    Ok(StepResult::TargetClosed)
                 });
             }
-            Completed::TargetClosed => {}
-            Completed::HomeOpened(home) => self.home = Watched::new(home),
-            Completed::TargetChecked(store, generation) => self.perform(async move {
+            StepResult::TargetClosed => {}
+            StepResult::HomeOpened(home) => self.home = WatchedStore::new(home),
+            StepResult::TargetChecked(store, generation) => self.start_io(async move {
                 info!("Preparing {} for generation {generation}", describe(&store));
                 let quorum = stores.open(&store, generation).await?;
-                Ok(Completed::TargetOpened(Opened::new(store, generation, quorum)))
+                Ok(StepResult::TargetOpened(OpenStore::new(store, generation, quorum)))
             }),
-            Completed::TargetOpened(target) => self.target = Some(Watched::new(target)),
+            StepResult::TargetOpened(target) => self.target = Some(WatchedStore::new(target)),
         }
         self.shared.state.send_modify(|state| {
             state.hint = hint;
@@ -380,24 +382,26 @@ impl<'a> EventLoop<'a> {
 
     /// Runs the task that copies metadata to the target store of a mode switch if this controller
     /// is that store's leader. Otherwise stops the task.
-    fn lead_copy(&mut self, lost_before: u32) {
+    fn update_copy_task(&mut self, lost_before: u32) {
         let Some(target) = &self.target else { return };
         let Leadership { epoch, leader } = *target.leadership.borrow();
-        self.copying.lead((leader == Some(self.shared.me)).then_some(epoch), |epoch| Copy {
-            target: target.opened.clone(),
-            epoch,
-            source: self.home.opened.clone(),
-            lost_before,
-            active: self.shared.leadership.subscribe(),
-            peers: self.peers.clone(),
-            publication: self.publication.clone(),
-            progress: self.shared.progress.clone(),
+        self.copying.run_in_epoch((leader == Some(self.shared.me)).then_some(epoch), |epoch| {
+            CopyTask {
+                target: target.opened.clone(),
+                epoch,
+                source: self.home.opened.clone(),
+                lost_before,
+                active: self.shared.leadership.subscribe(),
+                peers: self.peers.clone(),
+                publication: self.publication.clone(),
+                progress: self.shared.progress.clone(),
+            }
         });
     }
 
     /// Schedules the next query that asks the other controllers which store holds the metadata. The
     /// delay is `backoff` plus the regular query interval. At startup it is only `backoff`.
-    fn schedule_search(&mut self, backoff: Duration) {
+    fn schedule_hint_search(&mut self, backoff: Duration) {
         let Self { shared, peers, publication, .. } = *self;
         let Some(stores) = &shared.stores else { return };
         self.search = Box::pin(async move {
@@ -408,7 +412,7 @@ impl<'a> EventLoop<'a> {
                 sleep(if has_active { RECHECK_INTERVAL } else { SEARCH_INTERVAL }).await;
             }
             let known = shared.state.borrow().hint.clone();
-            find_newer_hint(shared.me, peers, stores.controllers(), known).await
+            find_newer_hint(shared.me, peers, stores.controller_endpoints(), known).await
         });
     }
 }
@@ -416,8 +420,8 @@ impl<'a> EventLoop<'a> {
 /// Checks that a target store belongs to no other cluster. It may have changed since the switch was
 /// planned, and opening it makes this controller a candidate in its leader election.
 async fn check_target(
-    stores: &dyn Stores,
-    home: &Opened,
+    stores: &dyn StoreProvider,
+    home: &OpenStore,
     target: &Store,
 ) -> Result<(), StoreError> {
     let found = stores.inspect(target).await?.image;
@@ -428,7 +432,7 @@ async fn check_target(
     Ok(())
 }
 
-fn log_move(hint: &Hint) {
+fn log_store_change(hint: &StoreHint) {
     info!("The metadata is in {} now, generation {}", describe(&hint.home), hint.generation);
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use metadata::switch::Hint;
+use metadata::switch::StoreHint;
 use metadata::{ControllerId, Store};
 use tokio::task::JoinSet;
 
@@ -16,8 +16,8 @@ pub(super) async fn find_newer_hint(
     me: ControllerId,
     peers: &Peers,
     configured: Vec<String>,
-    known: Hint,
-) -> Option<Hint> {
+    known: StoreHint,
+) -> Option<StoreHint> {
     let mut endpoints = BTreeSet::from_iter(configured);
     for store in [Some(&known.home), known.target.as_ref()].into_iter().flatten() {
         if let Store::Raft { voters, .. } = store {

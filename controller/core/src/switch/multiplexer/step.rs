@@ -1,7 +1,7 @@
 //! Chooses the next I/O step when a controller must change which metadata stores it has open.
 
 use metadata::Store;
-use metadata::switch::Hint;
+use metadata::switch::StoreHint;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Step {
@@ -22,17 +22,17 @@ pub(super) enum Step {
 /// The metadata stores that a controller has open, and the ones that it has recorded on disk for
 /// its next start.
 #[derive(Clone, Copy)]
-pub(super) struct Current<'a> {
+pub(super) struct CurrentStores<'a> {
     /// The on-disk record of which metadata stores to open, or `None` if writing it failed.
-    pub(super) persisted: Option<&'a Hint>,
+    pub(super) persisted: Option<&'a StoreHint>,
     pub(super) home: (&'a Store, u32),
     pub(super) target: Option<(&'a Store, u32)>,
 }
 
-impl Current<'_> {
+impl CurrentStores<'_> {
     /// Returns the next operation needed to use the metadata stores in `wanted`, or `None` if they
     /// are already open and recorded on disk.
-    pub(super) fn next_step(self, wanted: &Hint) -> Option<Step> {
+    pub(super) fn next_step(self, wanted: &StoreHint) -> Option<Step> {
         let home = (&wanted.home, wanted.generation);
         let target = wanted.target.as_ref().map(|it| (it, wanted.generation + 1));
         if self.target == Some(home) {
@@ -58,12 +58,12 @@ mod tests {
         Store::ZooKeeper { connect: name.into() }
     }
 
-    fn hint(generation: u32, home: &str, target: Option<&str>) -> Hint {
-        Hint { generation, home: store(home), target: target.map(store), lost_before: 0 }
+    fn hint(generation: u32, home: &str, target: Option<&str>) -> StoreHint {
+        StoreHint { generation, home: store(home), target: target.map(store), lost_before: 0 }
     }
 
-    fn steps(from: &Hint, to: &Hint) -> Vec<Step> {
-        let mut now = Current {
+    fn steps(from: &StoreHint, to: &StoreHint) -> Vec<Step> {
+        let mut now = CurrentStores {
             persisted: Some(from),
             home: (&from.home, from.generation),
             target: from.target.as_ref().map(|it| (it, from.generation + 1)),
@@ -83,13 +83,13 @@ mod tests {
     }
 
     #[test]
-    fn only_a_promotion_precedes_the_write_to_disk() {
+    fn only_a_promotion_happens_before_the_hint_is_persisted() {
         let (stable, switching) = (hint(1, "a", None), hint(1, "a", Some("b")));
         assert_eq!(steps(&switching, &switching), []);
         assert_eq!(steps(&stable, &switching), [Persist, PrepareTarget(store("b"))]);
         assert_eq!(steps(&switching, &stable), [Persist, CloseTarget]);
         assert_eq!(steps(&switching, &hint(2, "b", None)), [PromoteTarget, Persist]);
-        assert_eq!(steps(&stable, &Hint { lost_before: 2, ..stable.clone() }), [Persist]);
+        assert_eq!(steps(&stable, &StoreHint { lost_before: 2, ..stable.clone() }), [Persist]);
     }
 
     #[test]

@@ -44,7 +44,7 @@ pub struct GatedStore {
     inner: MemoryStore,
     gate: Semaphore,
     loading: Semaphore,
-    /// The number of commits that are blocked by [`GatedStore::hold`].
+    /// The number of commits that are blocked by [`GatedStore::block_commits`].
     pub waiting: watch::Sender<usize>,
 }
 
@@ -56,13 +56,13 @@ impl GatedStore {
     }
 
     /// Blocks commits until the returned permit is dropped.
-    pub async fn hold(&self) -> tokio::sync::SemaphorePermit<'_> {
+    pub async fn block_commits(&self) -> tokio::sync::SemaphorePermit<'_> {
         self.gate.acquire().await.unwrap()
     }
 
     /// Blocks loads until the returned permit is dropped, so that an elected controller cannot
     /// become active.
-    pub async fn hold_loads(&self) -> tokio::sync::SemaphorePermit<'_> {
+    pub async fn block_loads(&self) -> tokio::sync::SemaphorePermit<'_> {
         self.loading.acquire().await.unwrap()
     }
 }
@@ -104,7 +104,7 @@ impl MetadataStore for GatedStore {
 }
 
 /// The state that all controllers of a test share, such as the in-memory metadata store.
-pub struct Ensemble {
+pub struct TestCluster {
     pub store: Arc<GatedStore>,
     pub endpoints: Arc<Mutex<BTreeMap<ControllerId, String>>>,
     pub secret: Option<Secret>,
@@ -118,7 +118,7 @@ pub struct Ensemble {
     pub checkpoint: Option<CheckpointFile>,
 }
 
-impl Ensemble {
+impl TestCluster {
     pub fn new() -> Self {
         Self {
             store: GatedStore::new(FIRST_GENERATION),
@@ -140,7 +140,7 @@ impl Ensemble {
         let options = Options {
             fence_on_process_death: self.fence_on_process_death,
             probe_on_takeover: self.fence_on_process_death,
-            build: Build::capped(self.max_level),
+            build: Build::with_max_level(self.max_level),
             ..options(id, &endpoint)
         };
         let node = Node {
@@ -249,7 +249,7 @@ impl Quorum for TestQuorum {
         Ok(())
     }
 
-    async fn change(&self, _: QuorumChange) -> Result<(), StoreError> {
+    async fn change_voters(&self, _: QuorumChange) -> Result<(), StoreError> {
         Err(StoreError::rejected("every controller of a test may lead"))
     }
 }
@@ -361,7 +361,7 @@ impl TestBroker {
 
     /// Waits until this many controllers have probed this broker's port, by connecting and then
     /// disconnecting.
-    pub async fn reached_by(&self, controllers: usize) {
+    pub async fn wait_for_probes(&self, controllers: usize) {
         for _ in 0..controllers {
             let accepted =
                 tokio::time::timeout(WAIT_TIMEOUT, self.listener.as_ref().unwrap().accept());
@@ -374,7 +374,7 @@ impl TestBroker {
     }
 
     /// Receives one update and applies it. `None`: the controller is not active any more.
-    pub async fn update(&mut self) -> Option<MetadataBatch> {
+    pub async fn apply_next_update(&mut self) -> Option<MetadataBatch> {
         let stream = self.stream.as_mut().expect("it watches");
         let mut next = None;
         loop {
@@ -398,13 +398,17 @@ impl TestBroker {
     }
 
     /// Applies updates until the image satisfies `wanted`.
-    pub async fn until(&mut self, wanted: impl Fn(&ClusterImage) -> bool) {
+    pub async fn wait_for_image(&mut self, wanted: impl Fn(&ClusterImage) -> bool) {
         while !wanted(&self.image) {
-            self.update().await.expect("the controller stays active");
+            self.apply_next_update().await.expect("the controller stays active");
         }
     }
 
-    pub async fn beat(&mut self, want_fence: bool, want_shutdown: bool) -> HeartbeatReply {
+    pub async fn send_heartbeat(
+        &mut self,
+        want_fence: bool,
+        want_shutdown: bool,
+    ) -> HeartbeatReply {
         let request = HeartbeatRequest {
             cluster_id: CLUSTER.into(),
             broker_id: self.id,
@@ -419,15 +423,15 @@ impl TestBroker {
     }
 
     /// Registers this broker, applies the metadata, and waits until it is unfenced.
-    pub async fn serve(&mut self) {
+    pub async fn register_and_unfence(&mut self) {
         self.try_register().await.unwrap();
         self.watch().await;
         let id = self.id;
-        self.until(|image| image.brokers.contains_key(&id)).await;
-        while self.beat(false, false).await.fenced {
-            self.update().await.unwrap();
+        self.wait_for_image(|image| image.brokers.contains_key(&id)).await;
+        while self.send_heartbeat(false, false).await.fenced {
+            self.apply_next_update().await.unwrap();
         }
-        self.until(|image| !image.brokers[&id].fenced).await;
+        self.wait_for_image(|image| !image.brokers[&id].fenced).await;
     }
 }
 

@@ -19,7 +19,7 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio_stream::wrappers::TcpListenerStream;
 use uuid::Uuid;
-use wire::Wire;
+use wire::Proxy;
 
 /// The timeout of every wait, long enough for a slow machine.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -37,8 +37,8 @@ pub(crate) struct Cluster {
     pub(crate) ports: BTreeMap<i32, u16>,
     directories: TempDir,
     /// The TCP proxies between controllers, keyed by (source id, destination id). Empty unless
-    /// [`Cluster::wire`] was called.
-    wires: BTreeMap<(i32, i32), Wire>,
+    /// [`Cluster::insert_proxies`] was called.
+    wires: BTreeMap<(i32, i32), Proxy>,
     /// The disks of the controllers whose log is in memory.
     pub(crate) disks: BTreeMap<i32, MemoryDisk>,
 }
@@ -54,7 +54,7 @@ impl Cluster {
         let (configs, nodes, listeners, ports, wires, disks) = Default::default();
         let mut cluster = Self { configs, nodes, listeners, ports, directories, wires, disks };
         let ids: Vec<i32> = ids.into_iter().collect();
-        let voters: Vec<Voter> = ids.iter().map(|id| cluster.reserve(*id)).collect();
+        let voters: Vec<Voter> = ids.iter().map(|id| cluster.reserve_port(*id)).collect();
         for id in ids {
             cluster.configure(id, voters.clone(), &change);
         }
@@ -71,11 +71,11 @@ impl Cluster {
     }
 
     /// Puts a proxy between every two controllers. Must be called before they are started.
-    pub(crate) async fn wire(&mut self) {
+    pub(crate) async fn insert_proxies(&mut self) {
         let ids: Vec<i32> = self.configs.keys().copied().collect();
         for (from, to) in ids.iter().flat_map(|from| ids.iter().map(move |to| (*from, *to))) {
             if from != to {
-                let wire = Wire::to(self.ports[&to]).await;
+                let wire = Proxy::to(self.ports[&to]).await;
                 let address = format!("127.0.0.1:{}", wire.port);
                 self.configs.get_mut(&from).unwrap().peer_address_map.insert(to, address);
                 self.wires.insert((from, to), wire);
@@ -85,23 +85,23 @@ impl Cluster {
 
     /// Partitions a controller from all others.
     pub(crate) fn isolate(&self, id: i32) {
-        self.wires_of(id).for_each(Wire::cut);
+        self.proxies_of(id).for_each(Proxy::cut);
     }
 
     pub(crate) fn rejoin(&self, id: i32) {
-        self.wires_of(id).for_each(Wire::heal);
+        self.proxies_of(id).for_each(Proxy::heal);
     }
 
     /// Delays all traffic to and from a controller by `delay` in each direction.
     pub(crate) fn slow_down(&self, id: i32, delay: Duration) {
-        self.wires_of(id).for_each(|wire| wire.delay(delay));
+        self.proxies_of(id).for_each(|wire| wire.delay(delay));
     }
 
-    pub(crate) fn wire_between(&self, from: i32, to: i32) -> &Wire {
+    pub(crate) fn proxy_between(&self, from: i32, to: i32) -> &Proxy {
         &self.wires[&(from, to)]
     }
 
-    fn wires_of(&self, id: i32) -> impl Iterator<Item = &Wire> {
+    fn proxies_of(&self, id: i32) -> impl Iterator<Item = &Proxy> {
         self.wires.iter().filter(move |((from, to), _)| *from == id || *to == id).map(|(_, it)| it)
     }
 
@@ -113,7 +113,7 @@ impl Cluster {
     }
 
     /// Gives a controller a new port for its next start.
-    pub(crate) fn reserve(&mut self, id: i32) -> Voter {
+    pub(crate) fn reserve_port(&mut self, id: i32) -> Voter {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         self.listeners.insert(id, listener);
@@ -147,7 +147,7 @@ impl Cluster {
 
     /// Configures another controller that is not in the quorum.
     pub(crate) fn configure_new(&mut self, id: i32, change: impl Fn(&mut RaftConfig)) -> Voter {
-        let voter = self.reserve(id);
+        let voter = self.reserve_port(id);
         self.configure(id, Vec::new(), change);
         voter
     }
@@ -233,7 +233,7 @@ impl Cluster {
 
     /// Blocks a controller's runtime for `time`, to simulate CPU-heavy work. Returns when the time
     /// has passed.
-    pub(crate) async fn compute(&self, id: i32, time: Duration) {
+    pub(crate) async fn block_runtime(&self, id: i32, time: Duration) {
         let runtime = self.nodes[&id].runtime.as_ref().expect("it runs");
         runtime.spawn(async move { std::thread::sleep(time) }).await.unwrap();
     }
@@ -261,17 +261,20 @@ impl Cluster {
 
     /// Waits for a controller that considers itself the leader.
     pub(crate) async fn leader(&self) -> (i32, ControllerEpoch) {
-        let (_, leadership) = self.leader_in(|_| true).await;
+        let (_, leadership) = self.wait_for_leader_where(|_| true).await;
         (leadership.leader.unwrap(), leadership.epoch)
     }
 
     /// The leader of a newer epoch than `epoch`.
     pub(crate) async fn leader_after(&self, epoch: ControllerEpoch) -> (i32, ControllerEpoch) {
-        let (_, leadership) = self.leader_in(|it| it.epoch > epoch).await;
+        let (_, leadership) = self.wait_for_leader_where(|it| it.epoch > epoch).await;
         (leadership.leader.unwrap(), leadership.epoch)
     }
 
-    async fn leader_in(&self, good: impl Fn(&Leadership) -> bool + Copy) -> (i32, Leadership) {
+    async fn wait_for_leader_where(
+        &self,
+        good: impl Fn(&Leadership) -> bool + Copy,
+    ) -> (i32, Leadership) {
         let waiting = self.nodes.iter().map(|(id, node)| {
             let mut leadership = node.store.leadership();
             Box::pin(async move {
@@ -303,7 +306,7 @@ pub(crate) async fn eventually<T>(event: impl Future<Output = T>) -> T {
 }
 
 /// Polls until `check` returns true.
-pub(crate) async fn until(check: impl Fn() -> bool) {
+pub(crate) async fn wait_until(check: impl Fn() -> bool) {
     eventually(async {
         while !check() {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -313,8 +316,11 @@ pub(crate) async fn until(check: impl Fn() -> bool) {
 }
 
 /// Waits until `check` holds for what a store has applied.
-pub(crate) async fn applied(store: &RaftStore, check: impl Fn(&metadata::ClusterImage) -> bool) {
-    until(|| check(&store.image().1)).await;
+pub(crate) async fn wait_until_applied(
+    store: &RaftStore,
+    check: impl Fn(&metadata::ClusterImage) -> bool,
+) {
+    wait_until(|| check(&store.image().1)).await;
 }
 
 /// A config record for the topic `name` that carries `value`.

@@ -8,7 +8,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-pub(crate) struct Wire {
+pub(crate) struct Proxy {
     pub(crate) port: u16,
     target: Arc<AtomicU16>,
     connections: Arc<AtomicUsize>,
@@ -17,7 +17,7 @@ pub(crate) struct Wire {
     delay_ms: Arc<AtomicU64>,
 }
 
-impl Wire {
+impl Proxy {
     /// Starts a proxy that forwards connections to the port `target`.
     pub(crate) async fn to(target: u16) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -46,8 +46,8 @@ impl Wire {
                     let (from_client, to_client) = client.split();
                     let (from_server, to_server) = server.split();
                     tokio::select! {
-                        () = carry(from_client, to_server, &delay) => {}
-                        () = carry(from_server, to_client, &delay) => {}
+                        () = forward(from_client, to_server, &delay) => {}
+                        () = forward(from_server, to_client, &delay) => {}
                         _ = state.wait_for(|cut| *cut) => {}
                     }
                 });
@@ -81,14 +81,14 @@ impl Wire {
         self.delay_ms.store(delay.as_millis() as u64, SeqCst);
     }
 
-    /// The number of connection attempts since the last [`Wire::cut`].
+    /// The number of connection attempts since the last [`Proxy::cut`].
     pub(crate) fn attempts(&self) -> usize {
         self.attempts.load(SeqCst)
     }
 }
 
 /// Copies bytes with the configured delay until the connection ends.
-async fn carry(
+async fn forward(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
     delay_ms: &AtomicU64,

@@ -26,16 +26,16 @@ impl Workload<'_> {
             return self.describe_configs();
         }
         let incremental = self.chance(70);
-        let mut resources = self.several(|w| {
-            let configs = w.several(|w| {
-                let mut config = w.config();
+        let mut resources = self.random_array(|w| {
+            let configs = w.random_array(|w| {
+                let mut config = w.random_config();
                 if incremental && config["Value"] != "" {
                     let operation = w.pick(&[0, 0, 0, 0, 1, 2, 3]);
                     config["ConfigOperation"] = json!(operation);
                 }
                 config
             });
-            w.resource("Configs", configs.into())
+            w.random_resource("Configs", configs.into())
         });
         if !incremental {
             // Send one resource only: Kafka never responds to AlterConfigs with a duplicate
@@ -51,27 +51,27 @@ impl Workload<'_> {
         Ok(())
     }
 
-    pub(super) fn config(&mut self) -> Value {
+    pub(super) fn random_config(&mut self) -> Value {
         let (name, values) = self.pick(&CONFIGS);
         let value = self.pick(values);
-        json!({"Name": name, "Value": self.mostly(Some(value), &[None])})
+        json!({"Name": name, "Value": self.pick_usual_or_rare(Some(value), &[None])})
     }
 
     /// Builds a config resource for a request. It is usually a topic; occasionally the type is
     /// broker or unknown, with the topic's name.
-    fn resource(&mut self, field: &str, value: Value) -> Value {
-        let name = self.topic();
+    fn random_resource(&mut self, field: &str, value: Value) -> Value {
+        let name = self.random_topic();
         // Keep the resource type as topic (2) if the name is empty. An empty broker name would set
         // the cluster-wide default, which would affect later test cases.
-        let kind = if name.is_empty() { 2 } else { self.mostly(2, &[0, 4]) };
+        let kind = if name.is_empty() { 2 } else { self.pick_usual_or_rare(2, &[0, 4]) };
         json!({"ResourceType": kind, "ResourceName": name, field: value})
     }
 
     fn describe_configs(&mut self) -> Result<()> {
-        let resources = self.several(|w| {
-            let keys = w.several(|w| json!(w.pick(&CONFIGS).0));
-            let keys = w.mostly(Some(keys), &[None]);
-            w.resource("ConfigurationKeys", json!(keys))
+        let resources = self.random_array(|w| {
+            let keys = w.random_array(|w| json!(w.pick(&CONFIGS).0));
+            let keys = w.pick_usual_or_rare(Some(keys), &[None]);
+            w.random_resource("ConfigurationKeys", json!(keys))
         });
         let body = json!({
             "Resources": resources, "IncludeSynonyms": self.chance(50),

@@ -50,7 +50,7 @@ impl Workload<'_> {
         let slot = self.pick(&[0, 1]);
         let member = self.group.members[slot].clone();
         let is_mixed = self.group.members[1 - slot].as_ref().is_some_and(|it| !it.classic);
-        match (member.map(|it| it.classic), self.below(20)) {
+        match (member.map(|it| it.classic), self.random_below(20)) {
             (_, 0..5) => self.inspect_groups(),
             // Skip a classic member's heartbeat in a KIP-848 group after a topic change: Janus
             // would detect the change while handling it, and Kafka would not.
@@ -71,11 +71,11 @@ impl Workload<'_> {
     /// reproducible: Kafka then makes the group visible only after a delay, and does so even if the
     /// join fails.
     pub(super) fn create_group(&mut self) -> Result<()> {
-        let topic = json!({"Name": self.name("a"), "Partitions": [{"PartitionIndex": 1}]});
-        self.call_in(
+        let topic = json!({"Name": self.prefixed_name("a"), "Partitions": [{"PartitionIndex": 1}]});
+        self.call_with_versions(
             "OffsetCommit",
             2..=9,
-            json!({"GroupId": self.name("group"), "Topics": [topic]}),
+            json!({"GroupId": self.prefixed_name("group"), "Topics": [topic]}),
         )
         .map(drop)
     }
@@ -83,10 +83,14 @@ impl Workload<'_> {
     /// Deletes and recreates the group. This is needed after a conversion to the classic protocol,
     /// where Janus and Kafka choose different generation ids.
     fn recreate_group(&mut self) -> Result<()> {
-        let group = self.name("group");
-        self.call_in("ListGroups", 5..=5, json!({}))?;
+        let group = self.prefixed_name("group");
+        self.call_with_versions("ListGroups", 5..=5, json!({}))?;
         for member in std::mem::take(&mut self.group.members).into_iter().flatten() {
-            self.call_in("LeaveGroup", 0..=2, json!({"GroupId": group, "MemberId": member.id}))?;
+            self.call_with_versions(
+                "LeaveGroup",
+                0..=2,
+                json!({"GroupId": group, "MemberId": member.id}),
+            )?;
         }
         self.call("DeleteGroups", json!({"GroupsNames": [group]}))?;
         self.create_group()
@@ -94,7 +98,7 @@ impl Workload<'_> {
 
     /// Returns the group and member fields for an offset commit: randomly those of a group member,
     /// or those of an admin client (generation -1).
-    pub(super) fn committer(&mut self) -> Value {
+    pub(super) fn committer_fields(&mut self) -> Value {
         let slot = self.pick(&[0, 1]);
         if self.chance(if self.group.members[slot].is_some() { 85 } else { 10 }) {
             return self.member_fields(slot);
@@ -103,7 +107,7 @@ impl Workload<'_> {
     }
 
     fn group_id(&mut self) -> String {
-        self.mostly(self.name("group"), &[self.name("other")])
+        self.pick_usual_or_rare(self.prefixed_name("group"), &[self.prefixed_name("other")])
     }
 
     fn member_fields(&mut self, slot: usize) -> Value {
@@ -111,17 +115,17 @@ impl Workload<'_> {
         let instance = self.group.instance_ids[slot].clone();
         json!({
             "GroupId": self.group_id(),
-            "MemberId": self.mostly(id, &[json!(CHOSEN_MEMBER), json!("")]),
-            "GenerationId": self.mostly(epoch, &[epoch - 1, epoch + 1, -1]),
-            "GroupInstanceId": self.mostly(instance, &[None, Some("unknown".into())]),
+            "MemberId": self.pick_usual_or_rare(id, &[json!(CHOSEN_MEMBER), json!("")]),
+            "GenerationId": self.pick_usual_or_rare(epoch, &[epoch - 1, epoch + 1, -1]),
+            "GroupInstanceId": self.pick_usual_or_rare(instance, &[None, Some("unknown".into())]),
         })
     }
 
-    fn own_topic(&self, slot: usize) -> String {
-        self.name(["a", "b"][slot])
+    fn member_topic(&self, slot: usize) -> String {
+        self.prefixed_name(["a", "b"][slot])
     }
 
-    fn embedded(&self, schema: &str, value: &Value) -> Result<Value> {
+    fn encode_embedded_message(&self, schema: &str, value: &Value) -> Result<Value> {
         let mut e = Encoder::new();
         e.i16(1);
         self.session.codec.layout(schema, 1)?.encode(&mut e, value)?;
@@ -129,11 +133,12 @@ impl Workload<'_> {
     }
 
     fn join_request(&mut self, slot: usize) -> Result<Request> {
-        let subscription = json!({"Topics": [self.own_topic(slot)], "UserData": self.pick(&[None, None, Some("x")])});
-        let metadata = self.embedded("ConsumerProtocolSubscription", &subscription)?;
+        let subscription = json!({"Topics": [self.member_topic(slot)], "UserData": self.pick(&[None, None, Some("x")])});
+        let metadata =
+            self.encode_embedded_message("ConsumerProtocolSubscription", &subscription)?;
         let instance = self.group.instance_ids[slot].clone();
         let body = json!({
-            "GroupId": self.name("group"), "GroupInstanceId": instance,
+            "GroupId": self.prefixed_name("group"), "GroupInstanceId": instance,
             "MemberId": self.group.members[slot].as_ref().map(|it| &it.id),
             "SessionTimeoutMs": NEVER_MS, "RebalanceTimeoutMs": NEVER_MS,
             "ProtocolType": "consumer", "Protocols": [{"Name": "range", "Metadata": metadata}],
@@ -146,7 +151,7 @@ impl Workload<'_> {
         let mut request = self.join_request(slot)?;
         let other_is_classic = self.group.members[1 - slot].as_ref().is_some_and(|it| it.classic);
         let body = &mut request.body;
-        match self.below(40) {
+        match self.random_below(40) {
             0 => body["GroupId"] = json!(""),
             1 => body["SessionTimeoutMs"] = json!(self.pick(&[1, i32::MAX])),
             2 => body["Protocols"] = json!([]),
@@ -172,14 +177,14 @@ impl Workload<'_> {
         if self.step(Step::BeginJoin(request.clone()))?["Waits"] == true {
             let rejoin = self.join_request(1 - slot)?;
             let response = self.step(Step::Call(rejoin))?;
-            self.joined(1 - slot, &response);
+            self.on_join_response(1 - slot, &response);
         }
         let response = self.step(Step::FinishJoin(request))?;
-        self.joined(slot, &response);
+        self.on_join_response(slot, &response);
         Ok(response)
     }
 
-    fn joined(&mut self, slot: usize, response: &Value) {
+    fn on_join_response(&mut self, slot: usize, response: &Value) {
         if succeeded(response) {
             let (id, epoch) = (response["MemberId"].clone(), number(&response["GenerationId"]));
             if response["Leader"] == id {
@@ -191,31 +196,34 @@ impl Workload<'_> {
     }
 
     fn sync(&mut self, slot: usize) -> Result<()> {
-        let described = self.call("DescribeGroups", json!({"Groups": [self.name("group")]}))?;
+        let described =
+            self.call("DescribeGroups", json!({"Groups": [self.prefixed_name("group")]}))?;
         // During a rebalance, sync as the group leader: any other member would block waiting for
         // it.
         let completing = described["Groups"][0]["GroupState"] == "CompletingRebalance";
         let mut body = self.member_fields(if completing { self.group.leader } else { slot });
         let mut assignments = Vec::new();
         for (slot, member) in self.group.members.iter().enumerate() {
-            let partitions = json!({"Topic": self.own_topic(slot), "Partitions": [0, 1]});
-            let bytes = self.embedded(
+            let partitions = json!({"Topic": self.member_topic(slot), "Partitions": [0, 1]});
+            let bytes = self.encode_embedded_message(
                 "ConsumerProtocolAssignment",
                 &json!({"AssignedPartitions": [partitions]}),
             )?;
             assignments
                 .extend(member.as_ref().map(|it| json!({"MemberId": it.id, "Assignment": bytes})));
         }
-        body["Assignments"] = self.mostly(assignments, &[Vec::new()]).into();
-        body["ProtocolType"] = self.mostly(json!("consumer"), &[json!("connect"), json!(null)]);
-        body["ProtocolName"] = self.mostly(json!("range"), &[json!("sticky"), json!(null)]);
+        body["Assignments"] = self.pick_usual_or_rare(assignments, &[Vec::new()]).into();
+        body["ProtocolType"] =
+            self.pick_usual_or_rare(json!("consumer"), &[json!("connect"), json!(null)]);
+        body["ProtocolName"] =
+            self.pick_usual_or_rare(json!("range"), &[json!("sticky"), json!(null)]);
         self.call("SyncGroup", body).map(drop)
     }
 
     fn leave(&mut self, slot: usize) -> Result<()> {
         let it = self.member_fields(slot);
         let body = json!({
-            "GroupId": self.mostly(it["GroupId"].clone(), &[json!("")]), "MemberId": it["MemberId"],
+            "GroupId": self.pick_usual_or_rare(it["GroupId"].clone(), &[json!("")]), "MemberId": it["MemberId"],
             "Members": [{"MemberId": it["MemberId"], "GroupInstanceId": it["GroupInstanceId"]}],
         });
         self.call("LeaveGroup", body)?;
@@ -223,7 +231,7 @@ impl Workload<'_> {
     }
 
     fn forget_removed_members(&mut self) -> Result<()> {
-        let group = self.name("group");
+        let group = self.prefixed_name("group");
         let mut described = self.call("ConsumerGroupDescribe", json!({"GroupIds": [group]}))?;
         if !succeeded(&described["Groups"][0]) {
             if self.group.members.iter().flatten().any(|it| !it.classic) {
@@ -242,21 +250,21 @@ impl Workload<'_> {
         let shared = self.group.classic_percent == 0;
         let instance = self.group.instance_ids[slot].clone();
         let epoch = if member.epoch <= 0 {
-            self.mostly(0, &[1, -1])
+            self.pick_usual_or_rare(0, &[1, -1])
         } else if self.chance(25) {
             self.pick(&[0, -1, -1, -2, -3, member.epoch - 1, member.epoch + 1])
         } else {
             member.epoch
         };
         let mut body = json!({
-            "GroupId": self.name("group"), "MemberId": member.id, "MemberEpoch": epoch,
+            "GroupId": self.prefixed_name("group"), "MemberId": member.id, "MemberEpoch": epoch,
             "InstanceId": instance, "TopicPartitions": self.chance(75).then_some(&member.assignment),
         });
         if epoch == 0 || self.chance(20) {
             let topics = self.pick(&[&["a"][..], &["a", "b"], &["b", "c"]]);
-            let topics = topics.iter().map(|it| self.name(it)).collect();
+            let topics = topics.iter().map(|it| self.prefixed_name(it)).collect();
             body["SubscribedTopicNames"] =
-                if shared { topics } else { json!([self.own_topic(slot)]) };
+                if shared { topics } else { json!([self.member_topic(slot)]) };
             body["ServerAssignor"] = json!(shared.then_some("range"));
             body["RebalanceTimeoutMs"] = json!(NEVER_MS);
         }
@@ -267,7 +275,7 @@ impl Workload<'_> {
                 body["MemberId"] = json!(format!("{CHOSEN_MEMBER}{slot}-{}", self.steps.len()));
             }
         }
-        match self.below(60) {
+        match self.random_below(60) {
             0 => body["GroupId"] = json!(""),
             1 => body["InstanceId"] = json!(""),
             2 => body["RackId"] = json!(""),
@@ -303,9 +311,9 @@ impl Workload<'_> {
     }
 
     fn inspect_groups(&mut self) -> Result<()> {
-        let groups = self.several(|w| json!(w.group_id()));
+        let groups = self.random_array(|w| json!(w.group_id()));
         let operations = self.chance(30);
-        let (api, body) = match self.below(7) {
+        let (api, body) = match self.random_below(7) {
             0 | 1 => (
                 "DescribeGroups",
                 json!({"Groups": groups, "IncludeAuthorizedOperations": operations}),
@@ -316,9 +324,11 @@ impl Workload<'_> {
             ),
             4 => ("DeleteGroups", json!({"GroupsNames": groups})),
             5 => {
-                let (key, kind) =
-                    (self.mostly(self.name("group"), &[String::new()]), self.below(2));
-                let kind = self.mostly(kind, &[9]);
+                let (key, kind) = (
+                    self.pick_usual_or_rare(self.prefixed_name("group"), &[String::new()]),
+                    self.random_below(2),
+                );
+                let kind = self.pick_usual_or_rare(kind, &[9]);
                 ("FindCoordinator", json!({"Key": key, "CoordinatorKeys": groups, "KeyType": kind}))
             }
             _ => {

@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 
 use crate::codec::{items, text};
 use crate::normalize::UNKNOWN_UUID;
-use crate::session::{Episode, Request, Session, Step};
+use crate::session::{Request, Session, Step, TestCase};
 
 const OPERATIONS: usize = 100;
 const ODD_PERCENT: u32 = 5;
@@ -46,20 +46,20 @@ struct Workload<'a> {
 }
 
 /// A partition that a request names. It may not exist.
-struct Target {
+struct TargetPartition {
     name: String,
     id: Value,
     index: i64,
 }
 
-impl Target {
+impl TargetPartition {
     fn key(&self) -> (String, i64) {
         (self.id.to_string(), self.index)
     }
 }
 
-pub(crate) fn record(session: &mut Session, seed: u64) -> Result<Episode> {
-    session.begin_episode(seed)?;
+pub(crate) fn record_case(session: &mut Session, seed: u64) -> Result<TestCase> {
+    session.begin_case(seed)?;
     let mut random = StdRng::seed_from_u64(seed);
     let mut workload = Workload {
         session,
@@ -80,7 +80,7 @@ pub(crate) fn record(session: &mut Session, seed: u64) -> Result<Episode> {
         }
         result => result.with_context(|| format!("seed {seed}"))?,
     }
-    Ok(Episode { seed, steps: workload.steps })
+    Ok(TestCase { seed, steps: workload.steps })
 }
 
 fn succeeded(response: &Value) -> bool {
@@ -90,8 +90,8 @@ fn succeeded(response: &Value) -> bool {
 impl Workload<'_> {
     fn run(&mut self) -> Result<()> {
         let topics = ["a", "b"]
-            .map(|it| json!({"Name": self.name(it), "NumPartitions": 2, "ReplicationFactor": 1}));
-        self.call_in("CreateTopics", 2..=4, json!({"Topics": topics}))?;
+            .map(|it| json!({"Name": self.prefixed_name(it), "NumPartitions": 2, "ReplicationFactor": 1}));
+        self.call_with_versions("CreateTopics", 2..=4, json!({"Topics": topics}))?;
         self.refresh_topics()?;
         self.create_group()?;
         // Choose a different mix of operations for each seed.
@@ -124,10 +124,15 @@ impl Workload<'_> {
     fn call(&mut self, api: &str, body: Value) -> Result<Value> {
         let all = self.session.codec.layout(&format!("{api}Request"), 0)?.message.versions;
         let min = if self.chance(30) { all.max } else { all.min };
-        self.call_in(api, min..=all.max, body)
+        self.call_with_versions(api, min..=all.max, body)
     }
 
-    fn call_in(&mut self, api: &str, versions: RangeInclusive<i16>, body: Value) -> Result<Value> {
+    fn call_with_versions(
+        &mut self,
+        api: &str,
+        versions: RangeInclusive<i16>,
+        body: Value,
+    ) -> Result<Value> {
         let version = self.random.random_range(versions);
         self.step(Step::Call(Request { api: api.into(), version, body }))
     }
@@ -135,7 +140,7 @@ impl Workload<'_> {
     fn refresh_topics(&mut self) -> Result<()> {
         self.step(Step::AwaitMetadata)?;
         self.group.has_stale_topics = true;
-        let metadata = self.call_in("Metadata", 10..=13, json!({}))?;
+        let metadata = self.call_with_versions("Metadata", 10..=13, json!({}))?;
         for topic in items(&metadata["Topics"]) {
             self.topic_ids.insert(text(&topic["Name"]).into(), topic["TopicId"].clone());
         }
@@ -146,7 +151,7 @@ impl Workload<'_> {
         self.random.random_ratio(percent, 100)
     }
 
-    fn below(&mut self, limit: i64) -> i64 {
+    fn random_below(&mut self, limit: i64) -> i64 {
         self.random.random_range(0..limit)
     }
 
@@ -154,46 +159,57 @@ impl Workload<'_> {
         choices[self.random.random_range(0..choices.len())].clone()
     }
 
-    fn mostly<T: Clone>(&mut self, usual: T, odd: &[T]) -> T {
+    fn pick_usual_or_rare<T: Clone>(&mut self, usual: T, odd: &[T]) -> T {
         if self.chance(ODD_PERCENT) { self.pick(odd) } else { usual }
     }
 
     /// Builds a request array by calling `element` up to three times, usually once. The array may
     /// contain duplicates.
-    fn several(&mut self, mut element: impl FnMut(&mut Self) -> Value) -> Vec<Value> {
+    fn random_array(&mut self, mut element: impl FnMut(&mut Self) -> Value) -> Vec<Value> {
         let count = self.pick(&[1, 1, 1, 2]);
-        (0..self.mostly(count, &[0, 3])).map(|_| element(self)).collect()
+        (0..self.pick_usual_or_rare(count, &[0, 3])).map(|_| element(self)).collect()
     }
 
     /// Builds a request's topic array by calling `element` for up to two distinct random topics.
-    fn targets(&mut self, mut element: impl FnMut(&mut Self, Target) -> Value) -> Vec<Value> {
+    fn random_topic_array(
+        &mut self,
+        mut element: impl FnMut(&mut Self, TargetPartition) -> Value,
+    ) -> Vec<Value> {
         let count = self.pick(&[1, 1, 2]);
-        let mut targets: Vec<_> = (0..self.mostly(count, &[0, 2])).map(|_| self.target()).collect();
+        let mut targets: Vec<_> =
+            (0..self.pick_usual_or_rare(count, &[0, 2])).map(|_| self.random_target()).collect();
         targets.dedup_by(|a, b| a.id == b.id);
         targets.into_iter().map(|it| element(self, it)).collect()
     }
 
-    fn name(&self, suffix: &str) -> String {
+    fn prefixed_name(&self, suffix: &str) -> String {
         format!("{}{suffix}", self.session.normalizer.prefix)
     }
 
-    fn topic(&mut self) -> String {
+    fn random_topic(&mut self) -> String {
         let suffix = self.pick(&["a", "a", "b"]);
-        self.mostly(self.name(suffix), &[self.name("c"), self.name("not valid"), String::new()])
+        self.pick_usual_or_rare(
+            self.prefixed_name(suffix),
+            &[self.prefixed_name("c"), self.prefixed_name("not valid"), String::new()],
+        )
     }
 
     fn topic_id(&self, name: &str) -> Value {
         self.topic_ids.get(name).cloned().unwrap_or(UNKNOWN_UUID.into())
     }
 
-    fn target(&mut self) -> Target {
-        let (name, index) = (self.topic(), self.pick(&[0, 0, 1]));
-        Target { id: self.topic_id(&name), name, index: self.mostly(index, &[-1, 2, 99]) }
+    fn random_target(&mut self) -> TargetPartition {
+        let (name, index) = (self.random_topic(), self.pick(&[0, 0, 1]));
+        TargetPartition {
+            id: self.topic_id(&name),
+            name,
+            index: self.pick_usual_or_rare(index, &[-1, 2, 99]),
+        }
     }
 
-    fn offset(&mut self, target: &Target) -> i64 {
+    fn random_offset(&mut self, target: &TargetPartition) -> i64 {
         let end = self.end_offsets.get(&target.key()).copied().unwrap_or_default();
-        let inside = self.below(end + 1);
-        self.mostly(inside, &[-1, -2, end + 1, 1000])
+        let inside = self.random_below(end + 1);
+        self.pick_usual_or_rare(inside, &[-1, -2, end + 1, 1000])
     }
 }

@@ -3,16 +3,16 @@
 use anyhow::Result;
 use serde_json::{Value, json};
 
-use super::{Target, Workload};
+use super::{TargetPartition, Workload};
 
 impl Workload<'_> {
     pub(super) fn offset_request(&mut self) -> Result<()> {
-        let member = self.committer();
-        match self.below(10) {
+        let member = self.committer_fields();
+        match self.random_below(10) {
             0..4 => self.commit_offsets(&member),
             4..9 => self.fetch_offsets(&member),
             _ => {
-                let topics = self.targets(
+                let topics = self.random_topic_array(
                     |_, it| json!({"Name": it.name, "Partitions": [{"PartitionIndex": it.index}]}),
                 );
                 self.call("OffsetDelete", json!({"GroupId": member["GroupId"], "Topics": topics}))
@@ -21,17 +21,17 @@ impl Workload<'_> {
         .map(drop)
     }
 
-    pub(super) fn commit(&mut self, target: &Target) -> Value {
+    pub(super) fn commit(&mut self, target: &TargetPartition) -> Value {
         let metadata = self.pick(&[json!(null), json!(""), json!("note")]);
         json!({
-            "PartitionIndex": target.index, "CommittedOffset": self.below(100) - 2,
+            "PartitionIndex": target.index, "CommittedOffset": self.random_below(100) - 2,
             "CommittedLeaderEpoch": self.pick(&[-1, 0, 7]),
-            "CommittedMetadata": self.mostly(metadata, &[json!("x".repeat(4097))]),
+            "CommittedMetadata": self.pick_usual_or_rare(metadata, &[json!("x".repeat(4097))]),
         })
     }
 
     fn commit_offsets(&mut self, member: &Value) -> Result<Value> {
-        let topics = self.targets(
+        let topics = self.random_topic_array(
             |w, it| json!({"Name": it.name, "TopicId": it.id, "Partitions": [w.commit(&it)]}),
         );
         let body = json!({
@@ -43,7 +43,7 @@ impl Workload<'_> {
     }
 
     fn fetch_offsets(&mut self, member: &Value) -> Result<Value> {
-        let (target, named) = (self.target(), self.chance(60));
+        let (target, named) = (self.random_target(), self.chance(60));
         let mut topics = json!([{"Name": target.name, "PartitionIndexes": [target.index, 3]}]);
         let mut body = json!({
             "GroupId": member["GroupId"], "Topics": named.then_some(&topics),

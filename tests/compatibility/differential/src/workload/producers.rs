@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::Result;
 use serde_json::{Value, json};
 
-use super::{NEVER_MS, PAST_MS, TIMEOUT_MS, Target, Workload, succeeded};
+use super::{NEVER_MS, PAST_MS, TIMEOUT_MS, TargetPartition, Workload, succeeded};
 use crate::batch::Defect;
 use crate::codec::{items, number};
 use crate::normalize::UNKNOWN_ID;
@@ -15,7 +15,7 @@ use crate::session::Step;
 const FUTURE_MS: i64 = 5_000_000_000_000;
 
 #[derive(Clone, Copy, PartialEq)]
-enum Kind {
+enum ProducerKind {
     Idempotent,
     Classic,
     /// A KIP-890 producer, which adds partitions implicitly and gets a new epoch with each
@@ -32,26 +32,26 @@ pub(super) struct Producer {
 
 impl Workload<'_> {
     pub(super) fn produce(&mut self) -> Result<()> {
-        let target = self.target();
+        let target = self.random_target();
         if self.chance(50) {
             self.send_batch(None, &target)
-        } else if self.producers[Kind::Idempotent as usize].id.is_null() || self.chance(5) {
-            self.init_producer(Kind::Idempotent)
+        } else if self.producers[ProducerKind::Idempotent as usize].id.is_null() || self.chance(5) {
+            self.init_producer(ProducerKind::Idempotent)
         } else {
-            self.send_batch(Some(Kind::Idempotent), &target)
+            self.send_batch(Some(ProducerKind::Idempotent), &target)
         }
     }
 
     pub(super) fn transaction_request(&mut self) -> Result<()> {
-        let kind = self.pick(&[Kind::Classic, Kind::Kip890]);
+        let kind = self.pick(&[ProducerKind::Classic, ProducerKind::Kip890]);
         if self.producers[kind as usize].id.is_null() {
             return self.init_producer(kind);
         }
-        match self.below(20) {
+        match self.random_below(20) {
             0..2 => self.init_producer(kind),
             2..9 => {
-                let target = self.target();
-                if kind == Kind::Classic && self.chance(75) {
+                let target = self.random_target();
+                if kind == ProducerKind::Classic && self.chance(75) {
                     self.add_partition(&target)?;
                 }
                 self.send_batch(Some(kind), &target)
@@ -60,47 +60,48 @@ impl Workload<'_> {
             12..17 => self.end_transaction(kind),
             17 => self.list_transactions(kind),
             _ => {
-                let ids = self.several(|w| w.transactional_id(kind));
+                let ids = self.random_array(|w| w.transactional_id(kind));
                 self.call("DescribeTransactions", json!({"TransactionalIds": ids})).map(drop)
             }
         }
     }
 
-    fn transactional_id(&mut self, kind: Kind) -> Value {
+    fn transactional_id(&mut self, kind: ProducerKind) -> Value {
         let name = match kind {
-            Kind::Idempotent => return Value::Null,
-            Kind::Classic => self.name("classic"),
-            Kind::Kip890 => self.name("kip890"),
+            ProducerKind::Idempotent => return Value::Null,
+            ProducerKind::Classic => self.prefixed_name("classic"),
+            ProducerKind::Kip890 => self.prefixed_name("kip890"),
         };
-        self.mostly(name, &[self.name("other"), String::new()]).into()
+        self.pick_usual_or_rare(name, &[self.prefixed_name("other"), String::new()]).into()
     }
 
-    fn producer_fields(&mut self, kind: Kind) -> Value {
+    fn producer_fields(&mut self, kind: ProducerKind) -> Value {
         let producer = &self.producers[kind as usize];
         let (id, epoch) = (producer.id.clone(), producer.epoch);
         json!({
             "TransactionalId": self.transactional_id(kind),
-            "ProducerId": self.mostly(id.clone(), &[id, json!(UNKNOWN_ID)]),
-            "ProducerEpoch": self.mostly(epoch, &[(epoch - 1).max(0), epoch + 1]),
+            "ProducerId": self.pick_usual_or_rare(id.clone(), &[id, json!(UNKNOWN_ID)]),
+            "ProducerEpoch": self.pick_usual_or_rare(epoch, &[(epoch - 1).max(0), epoch + 1]),
         })
     }
 
     /// Stores the producer id and epoch from a response, if it has them.
-    fn update_producer(&mut self, kind: Kind, response: &Value) {
+    fn update_producer(&mut self, kind: ProducerKind, response: &Value) {
         if succeeded(response) && response["ProducerId"].is_string() {
             let (id, epoch) = (response["ProducerId"].clone(), number(&response["ProducerEpoch"]));
             self.producers[kind as usize] = Producer { id, epoch, sequences: BTreeMap::new() };
         }
     }
 
-    fn init_producer(&mut self, kind: Kind) -> Result<()> {
+    fn init_producer(&mut self, kind: ProducerKind) -> Result<()> {
         let mut body = self.producer_fields(kind);
         if body["ProducerId"].is_null() || self.chance(50) {
             body["ProducerId"] = json!(-1);
-            body["ProducerEpoch"] = json!(self.mostly(-1, &[0]));
+            body["ProducerEpoch"] = json!(self.pick_usual_or_rare(-1, &[0]));
         }
-        body["TransactionTimeoutMs"] = json!(self.mostly(NEVER_MS, &[0, -1, NEVER_MS + 1]));
-        if kind != Kind::Idempotent && body["ProducerId"] != -1 {
+        body["TransactionTimeoutMs"] =
+            json!(self.pick_usual_or_rare(NEVER_MS, &[0, -1, NEVER_MS + 1]));
+        if kind != ProducerKind::Idempotent && body["ProducerId"] != -1 {
             // If a transaction is open, send its current producer epoch. With a stale epoch, Kafka
             // would abort the transaction and Janus would not.
             let ids = json!({"TransactionalIds": [body["TransactionalId"]]});
@@ -109,22 +110,23 @@ impl Workload<'_> {
                 body["ProducerEpoch"] = described["ProducerEpoch"].clone();
             }
         }
-        let response = self.call_in("InitProducerId", 0..=5, body.clone())?;
-        if body["TransactionalId"] != self.name("other") {
+        let response = self.call_with_versions("InitProducerId", 0..=5, body.clone())?;
+        if body["TransactionalId"] != self.prefixed_name("other") {
             self.update_producer(kind, &response);
         }
         Ok(())
     }
 
-    fn batch(&mut self) -> Value {
+    fn random_batch(&mut self) -> Value {
         let mut records = Vec::new();
-        for _ in 0..=self.below(3) {
-            let (time, key) = (PAST_MS + self.below(100), format!("key{}", self.below(100)));
-            let time = self.mostly(time, &[time, -1, 0, FUTURE_MS]);
+        for _ in 0..=self.random_below(3) {
+            let (time, key) =
+                (PAST_MS + self.random_below(100), format!("key{}", self.random_below(100)));
+            let time = self.pick_usual_or_rare(time, &[time, -1, 0, FUTURE_MS]);
             records.push(json!([
                 time,
-                self.mostly(Some(key), &[None]),
-                self.mostly(Some("value"), &[None, Some("")])
+                self.pick_usual_or_rare(Some(key), &[None]),
+                self.pick_usual_or_rare(Some("value"), &[None, Some("")])
             ]));
         }
         let mut codec = self.pick(&[0, 0, 0, 0, 0, 1, 2, 3, 4]);
@@ -135,15 +137,16 @@ impl Workload<'_> {
         json!({
             "records": records, "codec": codec,
             "producer": [-1, -1, -1], "transactional": false,
-            "defect": self.mostly(None, &Defect::ALL.map(Some)),
+            "defect": self.pick_usual_or_rare(None, &Defect::ALL.map(Some)),
         })
     }
 
-    fn send_batch(&mut self, kind: Option<Kind>, target: &Target) -> Result<()> {
-        let mut batch = self.batch();
+    fn send_batch(&mut self, kind: Option<ProducerKind>, target: &TargetPartition) -> Result<()> {
+        let mut batch = self.random_batch();
         let count = items(&batch["records"]).len() as i64;
         let acks = self.pick(&[-1, 1]);
-        let mut body = json!({"Acks": self.mostly(acks, &[acks, 2]), "TimeoutMs": TIMEOUT_MS});
+        let mut body =
+            json!({"Acks": self.pick_usual_or_rare(acks, &[acks, 2]), "TimeoutMs": TIMEOUT_MS});
         let (mut sequence, mut owner) = (0, None);
         if let Some(kind) = kind {
             let fields = self.producer_fields(kind);
@@ -152,10 +155,10 @@ impl Workload<'_> {
             // Vary the sequence only after the first batch: Kafka, unlike Janus, lets a producer
             // start a new log at a nonzero sequence.
             if let Some(&next) = owner.and(producer.sequences.get(&target.key())) {
-                sequence = self.mostly(next, &[0, next - 1, next + 1]);
+                sequence = self.pick_usual_or_rare(next, &[0, next - 1, next + 1]);
             }
             batch["producer"] = json!([fields["ProducerId"], fields["ProducerEpoch"], sequence]);
-            batch["transactional"] = json!((kind == Kind::Idempotent) == self.chance(3));
+            batch["transactional"] = json!((kind == ProducerKind::Idempotent) == self.chance(3));
             body["TransactionalId"] = fields["TransactionalId"].clone();
         }
         body["TopicData"] = json!([{
@@ -163,13 +166,13 @@ impl Workload<'_> {
             "PartitionData": [{"Index": target.index, "Records": batch}],
         }]);
         let versions = match kind {
-            Some(Kind::Classic) => 3..=11,
-            Some(Kind::Kip890) => 12..=13,
+            Some(ProducerKind::Classic) => 3..=11,
+            Some(ProducerKind::Kip890) => 12..=13,
             _ => 3..=13,
         };
         // Sometimes send the request twice, as a client's retry would.
-        for _ in 0..self.mostly(1, &[2]) {
-            let response = self.call_in("Produce", versions.clone(), body.clone())?;
+        for _ in 0..self.pick_usual_or_rare(1, &[2]) {
+            let response = self.call_with_versions("Produce", versions.clone(), body.clone())?;
             let partition = &response["Responses"][0]["PartitionResponses"][0];
             if succeeded(partition) {
                 self.end_offsets.insert(target.key(), number(&partition["BaseOffset"]) + count);
@@ -181,50 +184,56 @@ impl Workload<'_> {
         Ok(())
     }
 
-    fn add_partition(&mut self, target: &Target) -> Result<()> {
-        let fields = self.producer_fields(Kind::Classic);
-        let partitions = self.mostly(vec![target.index], &[vec![], vec![0, 1], vec![0, 99]]);
+    fn add_partition(&mut self, target: &TargetPartition) -> Result<()> {
+        let fields = self.producer_fields(ProducerKind::Classic);
+        let partitions =
+            self.pick_usual_or_rare(vec![target.index], &[vec![], vec![0, 1], vec![0, 99]]);
         let body = json!({
             "V3AndBelowTransactionalId": fields["TransactionalId"],
             "V3AndBelowProducerId": fields["ProducerId"],
             "V3AndBelowProducerEpoch": fields["ProducerEpoch"],
             "V3AndBelowTopics": [{"Name": target.name, "Partitions": partitions}],
         });
-        self.call_in("AddPartitionsToTxn", 0..=3, body).map(drop)
+        self.call_with_versions("AddPartitionsToTxn", 0..=3, body).map(drop)
     }
 
-    fn commit_transactional_offsets(&mut self, kind: Kind) -> Result<()> {
+    fn commit_transactional_offsets(&mut self, kind: ProducerKind) -> Result<()> {
         let mut body = self.producer_fields(kind);
-        let member = self.committer();
+        let member = self.committer_fields();
         body["GroupId"] = member["GroupId"].clone();
-        if kind == Kind::Classic && self.chance(80) {
+        if kind == ProducerKind::Classic && self.chance(80) {
             self.call("AddOffsetsToTxn", body.clone())?;
         }
         for field in ["GenerationId", "MemberId", "GroupInstanceId"] {
             body[field] = member[field].clone();
         }
-        body["Topics"] =
-            self.targets(|w, it| json!({"Name": it.name, "Partitions": [w.commit(&it)]})).into();
-        self.call_in("TxnOffsetCommit", if kind == Kind::Classic { 0..=4 } else { 5..=5 }, body)
-            .map(drop)
+        body["Topics"] = self
+            .random_topic_array(|w, it| json!({"Name": it.name, "Partitions": [w.commit(&it)]}))
+            .into();
+        self.call_with_versions(
+            "TxnOffsetCommit",
+            if kind == ProducerKind::Classic { 0..=4 } else { 5..=5 },
+            body,
+        )
+        .map(drop)
     }
 
-    fn end_transaction(&mut self, kind: Kind) -> Result<()> {
+    fn end_transaction(&mut self, kind: ProducerKind) -> Result<()> {
         let mut body = self.producer_fields(kind);
         for _ in 0..self.pick(&[1, 1, 1, 2]) {
             body["Committed"] = json!(self.chance(55));
-            let versions = if kind == Kind::Classic { 0..=4 } else { 5..=5 };
-            let response = self.call_in("EndTxn", versions, body.clone())?;
+            let versions = if kind == ProducerKind::Classic { 0..=4 } else { 5..=5 };
+            let response = self.call_with_versions("EndTxn", versions, body.clone())?;
             self.step(Step::AwaitMarkers)?;
             self.update_producer(kind, &response);
         }
         Ok(())
     }
 
-    fn list_transactions(&mut self, kind: Kind) -> Result<()> {
+    fn list_transactions(&mut self, kind: ProducerKind) -> Result<()> {
         let states = ["Ongoing", "Empty", "CompleteCommit", "CompleteAbort", "Dead", "ongoing"];
         let body = json!({
-            "StateFilters": self.chance(50).then(|| self.several(|w| json!(w.pick(&states)))),
+            "StateFilters": self.chance(50).then(|| self.random_array(|w| json!(w.pick(&states)))),
             "ProducerIdFilters": self.chance(30).then(|| [self.producers[kind as usize].id.clone()]),
             "DurationFilter": self.pick(&[-1, -1, NEVER_MS]),
             "TransactionalIdPattern": self.pick(&[None, Some(""), Some(".*classic"), Some("classic"), Some("(")]),

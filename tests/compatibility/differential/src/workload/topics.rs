@@ -7,7 +7,7 @@ use super::{TIMEOUT_MS, Workload};
 
 impl Workload<'_> {
     pub(super) fn topic_request(&mut self) -> Result<()> {
-        let (api, body) = match self.below(18) {
+        let (api, body) = match self.random_below(18) {
             0..3 => ("CreateTopics", self.create_topics()),
             3 => ("DeleteTopics", self.delete_topics()),
             4 | 5 => ("CreatePartitions", self.create_partitions()),
@@ -16,13 +16,14 @@ impl Workload<'_> {
             11 | 12 => ("DescribeTopicPartitions", self.describe_topic_partitions()),
             13 => ("AlterPartitionReassignments", self.reassign()),
             14 => {
-                let topics =
-                    self.targets(|_, it| json!({"Name": it.name, "PartitionIndexes": [it.index]}));
+                let topics = self.random_topic_array(
+                    |_, it| json!({"Name": it.name, "PartitionIndexes": [it.index]}),
+                );
                 ("ListPartitionReassignments", json!({"Topics": self.chance(70).then_some(topics)}))
             }
             15 => (
                 "ElectLeaders",
-                json!({"ElectionType": self.below(2), "TopicPartitions": self.partitions()}),
+                json!({"ElectionType": self.random_below(2), "TopicPartitions": self.partitions()}),
             ),
             16 => ("DescribeLogDirs", json!({"Topics": self.partitions()})),
             _ => {
@@ -42,7 +43,7 @@ impl Workload<'_> {
     }
 
     fn partitions(&mut self) -> Vec<Value> {
-        self.targets(|_, it| json!({"Topic": it.name, "Partitions": [it.index]}))
+        self.random_topic_array(|_, it| json!({"Topic": it.name, "Partitions": [it.index]}))
     }
 
     fn replicas(&mut self) -> &'static [i32] {
@@ -51,61 +52,65 @@ impl Workload<'_> {
 
     /// Returns a topic name to create or delete, which is sometimes invalid. The candidates include
     /// `d.e` and `d_e`, which Kafka treats as colliding because their metric names are equal.
-    fn expendable_topic(&mut self) -> String {
+    fn topic_to_create_or_delete(&mut self) -> String {
         let suffix = self.pick(&["b", "c", "c", "d.e", "d_e"]);
-        let invalid =
-            [self.name("not valid"), self.name(&"x".repeat(249)), "..".into(), String::new()];
-        self.mostly(self.name(suffix), &invalid)
+        let invalid = [
+            self.prefixed_name("not valid"),
+            self.prefixed_name(&"x".repeat(249)),
+            "..".into(),
+            String::new(),
+        ];
+        self.pick_usual_or_rare(self.prefixed_name(suffix), &invalid)
     }
 
     fn create_topics(&mut self) -> Value {
-        let mut topics = self.several(|w| {
+        let mut topics = self.random_array(|w| {
             let mut topic = json!({
-                "Name": w.expendable_topic(), "NumPartitions": w.pick(&[1, 2, 2, 2, -1, 0, -2]),
+                "Name": w.topic_to_create_or_delete(), "NumPartitions": w.pick(&[1, 2, 2, 2, -1, 0, -2]),
                 "ReplicationFactor": w.pick(&[1, 1, 1, 1, -1, 0, 2]),
-                "Configs": w.chance(40).then(|| [w.config()]),
+                "Configs": w.chance(40).then(|| [w.random_config()]),
             });
             if w.chance(25) {
-                topic["NumPartitions"] = json!(w.mostly(-1, &[1]));
-                topic["ReplicationFactor"] = json!(w.mostly(-1, &[1]));
+                topic["NumPartitions"] = json!(w.pick_usual_or_rare(-1, &[1]));
+                topic["ReplicationFactor"] = json!(w.pick_usual_or_rare(-1, &[1]));
                 topic["Assignments"] = w
-                    .several(|w| json!({"PartitionIndex": w.pick(&[0, 0, 1]), "BrokerIds": w.replicas()}))
+                    .random_array(|w| json!({"PartitionIndex": w.pick(&[0, 0, 1]), "BrokerIds": w.replicas()}))
                     .into();
             }
             topic
         });
         // Do not put `d.e` and `d_e` in the same request, because Kafka detects that name collision
         // only across requests.
-        if topics.iter().any(|it| it["Name"] == self.name("d.e")) {
-            topics.retain(|it| it["Name"] != self.name("d_e"));
+        if topics.iter().any(|it| it["Name"] == self.prefixed_name("d.e")) {
+            topics.retain(|it| it["Name"] != self.prefixed_name("d_e"));
         }
         json!({"Topics": topics, "validateOnly": self.chance(20)})
     }
 
     fn delete_topics(&mut self) -> Value {
         let mut names = Vec::new();
-        let topics = self.several(|w| {
-            let name = w.expendable_topic();
+        let topics = self.random_array(|w| {
+            let name = w.topic_to_create_or_delete();
             names.push(name.clone());
             let id = w.topic_id(&name);
             let valid = w.pick(&[json!({"Name": name}), json!({"TopicId": id})]);
-            w.mostly(valid, &[json!({}), json!({"Name": name, "TopicId": id})])
+            w.pick_usual_or_rare(valid, &[json!({}), json!({"Name": name, "TopicId": id})])
         });
         json!({"Topics": topics, "TopicNames": names, "TimeoutMs": TIMEOUT_MS})
     }
 
     fn create_partitions(&mut self) -> Value {
-        let topics = self.several(|w| {
-            let assignments = w.chance(40).then(|| w.several(|w| json!({"BrokerIds": w.replicas()})));
-            json!({"Name": w.topic(), "Count": w.pick(&[3, 3, 4, 2, -1]), "Assignments": assignments})
+        let topics = self.random_array(|w| {
+            let assignments = w.chance(40).then(|| w.random_array(|w| json!({"BrokerIds": w.replicas()})));
+            json!({"Name": w.random_topic(), "Count": w.pick(&[3, 3, 4, 2, -1]), "Assignments": assignments})
         });
         json!({"Topics": topics, "TimeoutMs": TIMEOUT_MS, "ValidateOnly": self.chance(20)})
     }
 
     fn delete_records(&mut self) -> Value {
         self.has_deleted_records = true;
-        let topics = self.targets(|w, it| {
-            let partition = json!({"PartitionIndex": it.index, "Offset": w.offset(&it)});
+        let topics = self.random_topic_array(|w, it| {
+            let partition = json!({"PartitionIndex": it.index, "Offset": w.random_offset(&it)});
             json!({"Name": it.name, "Partitions": [partition]})
         });
         json!({"Topics": topics, "TimeoutMs": TIMEOUT_MS})
@@ -113,8 +118,8 @@ impl Workload<'_> {
 
     fn metadata(&mut self) -> Value {
         let by_id = self.chance(25);
-        let topics = self.several(|w| {
-            let name = w.expendable_topic();
+        let topics = self.random_array(|w| {
+            let name = w.topic_to_create_or_delete();
             if by_id {
                 json!({"TopicId": w.topic_id(&name), "Name": w.pick(&[None, Some("")])})
             } else {
@@ -129,9 +134,9 @@ impl Workload<'_> {
     }
 
     fn describe_topic_partitions(&mut self) -> Value {
-        let target = self.target();
+        let target = self.random_target();
         let cursor = json!({"TopicName": target.name, "PartitionIndex": target.index});
-        let mut topics = self.several(|w| json!({"Name": w.topic()}));
+        let mut topics = self.random_array(|w| json!({"Name": w.random_topic()}));
         // If a topic name is empty, send only one topic, because Kafka would fail every topic in
         // the request.
         if topics.iter().any(|it| it["Name"] == "") {
@@ -145,7 +150,7 @@ impl Workload<'_> {
     }
 
     fn reassign(&mut self) -> Value {
-        let topics = self.targets(|w, it| {
+        let topics = self.random_topic_array(|w, it| {
             let replicas = w.chance(75).then(|| w.replicas());
             json!({"Name": it.name, "Partitions": [{"PartitionIndex": it.index, "Replicas": replicas}]})
         });

@@ -13,14 +13,14 @@ use kafka::messages::{
 use kafka::{Data, ErrorCode};
 
 use super::Subscriber;
-use crate::client::wire::{Failure, accept};
+use crate::client::wire::{RequestError, check_error_code};
 use crate::history::Member;
 use crate::judge::now;
 
 const PROTOCOL_VERSION: i16 = 1;
 
 impl Subscriber<'_> {
-    pub(super) async fn classic_heartbeat(&mut self) -> Result<(), Failure> {
+    pub(super) async fn classic_heartbeat(&mut self) -> Result<(), RequestError> {
         if self.epoch == 0 || self.known_partitions != self.partitions() {
             self.reset();
             let joined = self.join().await?;
@@ -33,22 +33,22 @@ impl Subscriber<'_> {
             member_id: self.id.clone(),
             ..Default::default()
         };
-        self.client.wire.ask_coordinator(group, &request, 3, |it| it.error_code).await?;
-        self.own(self.owned.clone(), sent);
+        self.client.wire.call_coordinator(group, &request, 3, |it| it.error_code).await?;
+        self.record_ownership(self.owned.clone(), sent);
         Ok(())
     }
 
-    pub(super) async fn classic_leave(&mut self) -> Result<(), Failure> {
+    pub(super) async fn classic_leave(&mut self) -> Result<(), RequestError> {
         let group = &self.config.group;
         let request = LeaveGroupRequest {
             group_id: group.as_str().into(),
             member_id: self.id.clone(),
             ..Default::default()
         };
-        self.client.wire.ask_coordinator(group, &request, 2, |it| it.error_code).await.map(drop)
+        self.client.wire.call_coordinator(group, &request, 2, |it| it.error_code).await.map(drop)
     }
 
-    async fn join(&mut self) -> Result<JoinGroupResponse, Failure> {
+    async fn join(&mut self) -> Result<JoinGroupResponse, RequestError> {
         let Member { group, topic, .. } = self.config;
         let subscription = ConsumerProtocolSubscription {
             topics: vec![topic.as_str().into()],
@@ -64,7 +64,7 @@ impl Subscriber<'_> {
             protocols: vec![JoinGroupRequestProtocol { name: "roundrobin".into(), metadata }],
             ..Default::default()
         };
-        let response = self.client.wire.ask_coordinator(group, &request, 5, |it| {
+        let response = self.client.wire.call_coordinator(group, &request, 5, |it| {
             match ErrorCode::from(it.error_code) {
                 ErrorCode::MemberIdRequired => 0,
                 _ => it.error_code,
@@ -72,10 +72,10 @@ impl Subscriber<'_> {
         });
         let response = response.await?;
         self.id = response.member_id.clone();
-        accept(response.error_code).map(|()| response)
+        check_error_code(response.error_code).map(|()| response)
     }
 
-    async fn sync(&mut self, joined: JoinGroupResponse) -> Result<(), Failure> {
+    async fn sync(&mut self, joined: JoinGroupResponse) -> Result<(), RequestError> {
         let Member { group, topic, .. } = self.config;
         self.known_partitions = self.partitions();
         // Compute the assignments if this member is the group leader. Other members get an empty
@@ -100,15 +100,16 @@ impl Subscriber<'_> {
         };
         let sent = now();
         let response =
-            self.client.wire.ask_coordinator(group, &request, 3, |it| it.error_code).await?;
+            self.client.wire.call_coordinator(group, &request, 3, |it| it.error_code).await?;
         let assignment = ConsumerProtocolAssignment::from_versioned(response.assignment);
-        let topics =
-            assignment.map_err(|error| Failure::Silence(error.to_string()))?.assigned_partitions;
+        let topics = assignment
+            .map_err(|error| RequestError::Silence(error.to_string()))?
+            .assigned_partitions;
         let topic_id = self.client.topic_id(topic).unwrap_or_default();
         let owned: BTreeSet<_> =
             topics.iter().flat_map(|it| &it.partitions).map(|it| (topic_id, *it)).collect();
         self.epoch = joined.generation_id;
-        self.own(owned, sent);
+        self.record_ownership(owned, sent);
         Ok(())
     }
 }

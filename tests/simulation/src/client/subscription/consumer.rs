@@ -6,7 +6,7 @@ use kafka::messages::consumer_group_heartbeat::TopicPartitions;
 use kafka::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 
 use super::Subscriber;
-use crate::client::wire::Failure;
+use crate::client::wire::RequestError;
 use crate::history::{Member, MemberKind};
 use crate::judge::{LogId, now};
 
@@ -15,7 +15,7 @@ const STATIC_LEAVE_EPOCH: i32 = -2;
 
 impl Subscriber<'_> {
     /// Sends a heartbeat, and acknowledges a new assignment at once.
-    pub(super) async fn consumer_heartbeat(&mut self) -> Result<(), Failure> {
+    pub(super) async fn consumer_heartbeat(&mut self) -> Result<(), RequestError> {
         let (epoch, before) = (self.epoch, self.owned.clone());
         self.exchange_heartbeat().await?;
         // Save the assignment that the next heartbeat acknowledges. That heartbeat's response may
@@ -32,15 +32,15 @@ impl Subscriber<'_> {
         Ok(())
     }
 
-    pub(super) async fn consumer_leave(&mut self) -> Result<(), Failure> {
+    pub(super) async fn consumer_leave(&mut self) -> Result<(), RequestError> {
         let epoch =
             if self.config.kind == MemberKind::Static { STATIC_LEAVE_EPOCH } else { LEAVE_EPOCH };
-        self.send(self.short_request(epoch)).await.map(drop)
+        self.send(self.minimal_request(epoch)).await.map(drop)
     }
 
-    async fn exchange_heartbeat(&mut self) -> Result<(), Failure> {
+    async fn exchange_heartbeat(&mut self) -> Result<(), RequestError> {
         let request = match std::mem::take(&mut self.is_in_sync) {
-            true => self.short_request(self.epoch),
+            true => self.minimal_request(self.epoch),
             false => self.full_request(),
         };
         let sent = now();
@@ -56,11 +56,11 @@ impl Subscriber<'_> {
         };
         self.is_in_sync = assigned == self.owned;
         self.epoch = response.member_epoch;
-        self.own(assigned, sent);
+        self.record_ownership(assigned, sent);
         Ok(())
     }
 
-    fn short_request(&self, member_epoch: i32) -> ConsumerGroupHeartbeatRequest {
+    fn minimal_request(&self, member_epoch: i32) -> ConsumerGroupHeartbeatRequest {
         let is_static = self.config.kind == MemberKind::Static;
         ConsumerGroupHeartbeatRequest {
             group_id: self.config.group.as_str().into(),
@@ -89,14 +89,14 @@ impl Subscriber<'_> {
             subscribed_topic_regex: is_regex.then(|| format!("{topic}+").into()),
             server_assignor: (*kind == MemberKind::Range).then(|| "range".into()),
             topic_partitions: Some(owned.collect()),
-            ..self.short_request(self.epoch)
+            ..self.minimal_request(self.epoch)
         }
     }
 
     async fn send(
         &mut self,
         request: ConsumerGroupHeartbeatRequest,
-    ) -> Result<ConsumerGroupHeartbeatResponse, Failure> {
-        self.client.wire.ask_coordinator(&self.config.group, &request, 1, |it| it.error_code).await
+    ) -> Result<ConsumerGroupHeartbeatResponse, RequestError> {
+        self.client.wire.call_coordinator(&self.config.group, &request, 1, |it| it.error_code).await
     }
 }

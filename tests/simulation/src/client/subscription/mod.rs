@@ -17,7 +17,7 @@ use metadata::features::GROUP_VERSION;
 use tokio::time::sleep;
 
 use super::Client;
-use super::wire::{Failure, SERVER_TIMEOUT_MS, accept, first};
+use super::wire::{RequestError, SERVER_TIMEOUT_MS, check_error_code, first_entry};
 use crate::history::{Member, MemberKind};
 use crate::judge::{LogId, now};
 use crate::kernel::{MILLISECOND, Time};
@@ -42,7 +42,7 @@ struct Subscriber<'a> {
 impl Client {
     pub(super) async fn subscribe(&mut self, config: &Member) {
         let is_classic = config.kind == MemberKind::Classic;
-        let is_enabled = is_classic || self.enable(GROUP_VERSION, 1).await;
+        let is_enabled = is_classic || self.enable_feature(GROUP_VERSION, 1).await;
         let id = if is_classic {
             Str::new()
         } else {
@@ -59,9 +59,9 @@ impl Client {
             known_partitions: Vec::new(),
         };
         if is_enabled {
-            member.stay().await;
+            member.run_heartbeat_loop().await;
         } else if member.consumer_heartbeat().await.is_ok() {
-            member.client.check_gate("ConsumerGroupHeartbeat");
+            member.client.check_feature_gate("ConsumerGroupHeartbeat");
         }
         member.leave().await;
     }
@@ -70,33 +70,34 @@ impl Client {
         let topics = vec![CreatePartitionsTopic { name: topic.into(), count, assignments: None }];
         let request =
             CreatePartitionsRequest { topics, timeout_ms: SERVER_TIMEOUT_MS, validate_only: false };
-        let attempt = async |it: &mut Self| match accept(
-            first(it.wire.ask_any(&request, 3).await?.results)?.error_code,
+        let attempt = async |it: &mut Self| match check_error_code(
+            first_entry(it.wire.call_any_broker(&request, 3).await?.results)?.error_code,
         ) {
             // Treat this as success: an earlier attempt has already added the partitions.
-            Err(Failure::Refused(ErrorCode::InvalidPartitions)) => Ok(()),
+            Err(RequestError::Refused(ErrorCode::InvalidPartitions)) => Ok(()),
             result => result,
         };
-        if self.insist(&format!("add partitions to {topic}"), topic, attempt).await.is_some() {
-            self.tell(format!("topic {topic} has {count} partitions"));
+        if self.with_retries(&format!("add partitions to {topic}"), topic, attempt).await.is_some()
+        {
+            self.log_event(format!("topic {topic} has {count} partitions"));
         }
     }
 }
 
 impl Subscriber<'_> {
-    async fn stay(&mut self) {
+    async fn run_heartbeat_loop(&mut self) {
         let Member { group, kind, stay_ms, .. } = self.config;
         let until = now() + stay_ms * MILLISECOND;
         self.client.evidence.borrow_mut().group(group).changed = now();
         // Enable `group.version` on every iteration, because a recovery from outdated metadata can
         // disable it.
-        while *kind == MemberKind::Classic || self.client.enable(GROUP_VERSION, 1).await {
+        while *kind == MemberKind::Classic || self.client.enable_feature(GROUP_VERSION, 1).await {
             let result = match kind {
                 MemberKind::Classic => self.classic_heartbeat().await,
                 _ => self.consumer_heartbeat().await,
             };
             if let Err(failure) = &result {
-                self.handle(failure);
+                self.handle_failure(failure);
             }
             let (unowned, is_overdue) = {
                 let mut evidence = self.client.evidence.borrow_mut();
@@ -113,19 +114,22 @@ impl Subscriber<'_> {
             match problem {
                 None if now() >= until => return,
                 Some(problem) if is_overdue => {
-                    return self.report("unsettled", format!("does not settle: {problem}"));
+                    return self
+                        .report_violation("unsettled", format!("does not settle: {problem}"));
                 }
                 _ => sleep(Duration::from_millis(Member::HEARTBEAT_MS)).await,
             }
         }
     }
 
-    fn handle(&mut self, failure: &Failure) {
-        self.tell(failure.to_string());
+    fn handle_failure(&mut self, failure: &RequestError) {
+        self.log_event(failure.to_string());
         match failure.code() {
             Some(ErrorCode::UnknownMemberId) => {
-                if now() < self.session_end && !self.client.evidence.borrow().is_repairing_loss() {
-                    self.report(
+                if now() < self.session_end
+                    && !self.client.evidence.borrow().is_recovering_from_loss()
+                {
+                    self.report_violation(
                         "evicted",
                         format!("evicted client {} within its session", self.client.number),
                     );
@@ -154,7 +158,7 @@ impl Subscriber<'_> {
             MemberKind::Classic => self.classic_leave().await,
             _ => self.consumer_leave().await,
         };
-        self.tell("left".into());
+        self.log_event("left".into());
         if result.is_ok() && epoch > 0 && self.config.kind != MemberKind::Static {
             self.check_fenced_commit(0, epoch).await;
         }
@@ -176,7 +180,7 @@ impl Subscriber<'_> {
             }],
             ..Default::default()
         };
-        let response = self.client.wire.ask_coordinator(group, &request, 9, |response| {
+        let response = self.client.wire.call_coordinator(group, &request, 9, |response| {
             response
                 .topics
                 .iter()
@@ -184,9 +188,9 @@ impl Subscriber<'_> {
                 .next()
                 .map_or(-1, |it| it.error_code)
         });
-        if response.await.is_ok() && !self.client.evidence.borrow().is_repairing_loss() {
+        if response.await.is_ok() && !self.client.evidence.borrow().is_recovering_from_loss() {
             let client = self.client.number;
-            self.report(
+            self.report_violation(
                 "fenced_commit",
                 format!("accepted an offset of client {client} with the fenced epoch {epoch}"),
             );
@@ -195,13 +199,13 @@ impl Subscriber<'_> {
 
     /// Records that this member owns `partitions`, and restarts its session timeout from `sent`,
     /// the send time of its last request.
-    fn own(&mut self, partitions: BTreeSet<LogId>, sent: Time) {
+    fn record_ownership(&mut self, partitions: BTreeSet<LogId>, sent: Time) {
         if partitions != self.owned {
             let indexes: Vec<i32> = partitions.iter().map(|it| it.1).collect();
-            self.tell(format!("owns {indexes:?} in epoch {}", self.epoch));
+            self.log_event(format!("owns {indexes:?} in epoch {}", self.epoch));
         }
         (self.owned, self.session_end) = (partitions.clone(), sent + SESSION);
-        self.client.evidence.borrow_mut().owns(
+        self.client.evidence.borrow_mut().record_ownership(
             &self.config.group,
             self.client.number,
             partitions,
@@ -211,23 +215,24 @@ impl Subscriber<'_> {
 
     /// Revokes all partitions before rejoining.
     fn reset(&mut self) {
-        self.own(BTreeSet::new(), 0);
+        self.record_ownership(BTreeSet::new(), 0);
         (self.epoch, self.session_end) = (0, 0);
     }
 
     fn partitions(&self) -> Vec<LogId> {
-        self.client.metadata.with(|image| {
+        self.client.metadata.with_image(|image| {
             let topic = image.topics.get(&*self.config.topic).into_iter();
             topic.flat_map(|topic| (0..topic.partitions).map(|index| (topic.id, index))).collect()
         })
     }
 
-    fn tell(&self, what: String) {
-        self.client.tell(format!("group {} ({:?}): {what}", self.config.group, self.config.kind));
+    fn log_event(&self, what: String) {
+        self.client
+            .log_event(format!("group {} ({:?}): {what}", self.config.group, self.config.kind));
     }
 
-    fn report(&self, kind: &'static str, what: String) {
+    fn report_violation(&self, kind: &'static str, what: String) {
         let group = format!("group {}", self.config.group);
-        self.client.evidence.borrow_mut().object(kind, &group, format!("{group} {what}"));
+        self.client.evidence.borrow_mut().report_violation(kind, &group, format!("{group} {what}"));
     }
 }

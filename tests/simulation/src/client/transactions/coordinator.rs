@@ -7,8 +7,8 @@ use kafka::messages::{
 };
 use kafka::{ErrorCode, Request};
 
-use super::{End, Producer, Session, TRANSACTION_TOPIC};
-use crate::client::wire::{Failure, accept};
+use super::{Producer, Session, TRANSACTION_TOPIC, TransactionEnd};
+use crate::client::wire::{RequestError, check_error_code};
 use crate::history::Partition;
 
 const TRANSACTION_KEY: i8 = 1;
@@ -18,7 +18,7 @@ impl Producer<'_> {
         &mut self,
         producer_id: i64,
         producer_epoch: i16,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), RequestError> {
         let request = InitProducerIdRequest {
             transactional_id: Some(self.config.id.as_str().into()),
             transaction_timeout_ms: self.config.timeout_ms as i32,
@@ -28,7 +28,7 @@ impl Producer<'_> {
         };
         let version = if self.is_classic() { 4 } else { 5 };
         let response = self.call(&request, version, |it| it.error_code).await?;
-        self.client.depends_on(TRANSACTION_TOPIC);
+        self.client.record_internal_topic_id(TRANSACTION_TOPIC);
         let (id, epoch) = (response.producer_id, response.producer_epoch);
         let is_known = self.client.evidence.borrow().transactions.producer_ids.get(&id)
             == Some(&self.config.id);
@@ -37,7 +37,7 @@ impl Producer<'_> {
             // cannot help.
             self.client
                 .check_producer_id(id)
-                .map_err(|_| Failure::Refused(ErrorCode::InvalidProducerIdMapping))?;
+                .map_err(|_| RequestError::Refused(ErrorCode::InvalidProducerIdMapping))?;
             self.client
                 .evidence
                 .borrow_mut()
@@ -45,7 +45,7 @@ impl Producer<'_> {
                 .producer_ids
                 .insert(id, self.config.id.clone());
         }
-        self.client.tell(format!(
+        self.client.log_event(format!(
             "transactional id {} has producer id {id} and epoch {epoch}",
             self.config.id
         ));
@@ -53,7 +53,10 @@ impl Producer<'_> {
         Ok(())
     }
 
-    pub(super) async fn add_partition(&mut self, partition: &Partition) -> Result<(), Failure> {
+    pub(super) async fn add_partition(
+        &mut self,
+        partition: &Partition,
+    ) -> Result<(), RequestError> {
         let topic = AddPartitionsToTxnTopic {
             name: partition.topic.as_str().into(),
             partitions: vec![partition.index],
@@ -75,7 +78,7 @@ impl Producer<'_> {
         response.await.map(drop)
     }
 
-    pub(super) async fn add_offsets(&mut self) -> Result<(), Failure> {
+    pub(super) async fn add_offsets(&mut self) -> Result<(), RequestError> {
         let request = AddOffsetsToTxnRequest {
             transactional_id: self.config.id.as_str().into(),
             producer_id: self.session.id,
@@ -85,16 +88,16 @@ impl Producer<'_> {
         self.call(&request, 3, |it| it.error_code).await.map(drop)
     }
 
-    pub(super) async fn end_txn(&mut self, end: End) -> Result<(), Failure> {
+    pub(super) async fn end_txn(&mut self, end: TransactionEnd) -> Result<(), RequestError> {
         let request = EndTxnRequest {
             transactional_id: self.config.id.as_str().into(),
             producer_id: self.session.id,
             producer_epoch: self.session.epoch,
-            committed: end == End::Commit,
+            committed: end == TransactionEnd::Commit,
         };
         if self.is_classic() {
             let result = self.call(&request, 1, |it| it.error_code).await;
-            self.session.may_tear |= matches!(result, Err(Failure::Silence(_)));
+            self.session.may_tear |= matches!(result, Err(RequestError::Silence(_)));
             return result.map(drop);
         }
         let response = self.call(&request, 5, |it| it.error_code).await?;
@@ -112,20 +115,20 @@ impl Producer<'_> {
         request: &R,
         version: i16,
         code: fn(&R::Response) -> i16,
-    ) -> Result<R::Response, Failure> {
+    ) -> Result<R::Response, RequestError> {
         let coordinator = match self.coordinator.take() {
             Some(known) => known,
             None => {
                 let key = self.config.id.as_str().into();
                 let request =
                     FindCoordinatorRequest { key, key_type: TRANSACTION_KEY, ..Default::default() };
-                let response = self.client.wire.ask_any(&request, 3).await?;
-                accept(response.error_code)?;
+                let response = self.client.wire.call_any_broker(&request, 3).await?;
+                check_error_code(response.error_code)?;
                 response.node_id
             }
         };
-        let response = self.client.wire.ask(coordinator, request, version).await?;
-        accept(code(&response))?;
+        let response = self.client.wire.call(coordinator, request, version).await?;
+        check_error_code(code(&response))?;
         self.coordinator = Some(coordinator);
         Ok(response)
     }

@@ -15,7 +15,7 @@ use kafka::ErrorCode;
 use metadata::features::{JANUS_VERSION, TRANSACTION_VERSION, TRANSACTIONS};
 use tokio::time::sleep;
 
-use super::wire::Failure;
+use super::wire::RequestError;
 use super::{Client, PAUSE};
 use crate::history::{FaultKind, Operation, TransactionalProducer};
 use crate::judge::{LogId, Transaction, now};
@@ -53,7 +53,7 @@ struct Session {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum End {
+enum TransactionEnd {
     Commit,
     Abort,
     Abandon,
@@ -61,13 +61,13 @@ enum End {
 
 /// How long the transactional producer retries a failed request.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Retries {
+enum RetryPolicy {
     Unlimited,
     UntilResponseIsLost,
 }
 
 impl Client {
-    pub(super) async fn transact(&mut self, config: &TransactionalProducer) {
+    pub(super) async fn run_transactional_producer(&mut self, config: &TransactionalProducer) {
         let random = Random::new(self.history.seed ^ (u64::from(self.number) << 40));
         let timeout = self.wire.timeout.replace(REQUEST_TIMEOUT);
         let mut producer = Producer {
@@ -80,26 +80,26 @@ impl Client {
             has_lost_request: false,
         };
         if let Err(failure) = producer.run().await {
-            self.tell(format!("transactional id {}: stopped: {failure}", config.id));
+            self.log_event(format!("transactional id {}: stopped: {failure}", config.id));
         }
         self.wire.timeout = timeout;
     }
 }
 
 impl Producer<'_> {
-    async fn run(&mut self) -> Result<(), Failure> {
+    async fn run(&mut self) -> Result<(), RequestError> {
         let level = if self.is_classic() { 0 } else { 2 };
-        if !self.client.enable(TRANSACTION_VERSION, level).await {
+        if !self.client.enable_feature(TRANSACTION_VERSION, level).await {
             self.init_producer_id(-1, -1).await?;
-            self.client.check_gate("InitProducerId");
+            self.client.check_feature_gate("InitProducerId");
             return Ok(());
         }
         self.restart().await?;
         for left in (0..self.config.count).rev() {
             let end = match self.random.below(3) {
-                _ if left == 0 && self.config.abandons => End::Abandon,
-                0 => End::Abort,
-                _ => End::Commit,
+                _ if left == 0 && self.config.abandons => TransactionEnd::Abandon,
+                0 => TransactionEnd::Abort,
+                _ => TransactionEnd::Commit,
             };
             if self.random.below(6) == 0 {
                 self.pause().await;
@@ -107,7 +107,7 @@ impl Producer<'_> {
             let started = now();
             let result = self.run_transaction(end).await;
             if let Err(failure) = &result {
-                self.tell(format!("failed: {failure}"));
+                self.log_event(format!("failed: {failure}"));
                 self.check_failure(failure, started);
                 if is_fenced(failure) {
                     // Back off, or two producers with the same transactional id would keep fencing
@@ -128,7 +128,7 @@ impl Producer<'_> {
         Ok(())
     }
 
-    async fn run_transaction(&mut self, end: End) -> Result<(), Failure> {
+    async fn run_transaction(&mut self, end: TransactionEnd) -> Result<(), RequestError> {
         let Session { instance, may_tear, .. } = self.session;
         self.transaction = self.client.evidence.borrow().transactions.all.len();
         self.client.evidence.borrow_mut().transactions.all.push(Transaction {
@@ -137,9 +137,9 @@ impl Producer<'_> {
             ..Transaction::default()
         });
         let retries = if self.random.below(2) == 0 {
-            Retries::Unlimited
+            RetryPolicy::Unlimited
         } else {
-            Retries::UntilResponseIsLost
+            RetryPolicy::UntilResponseIsLost
         };
         let next_input = self.consume().await?;
         self.write(retries).await?;
@@ -147,29 +147,29 @@ impl Producer<'_> {
             self.commit_offset(offset, retries).await?;
         }
         self.pause().await;
-        self.tell(format!(
+        self.log_event(format!(
             "{end:?} with producer id {} and epoch {}",
             self.session.id, self.session.epoch
         ));
-        if end == End::Abandon {
+        if end == TransactionEnd::Abandon {
             return Ok(());
         }
-        if end == End::Commit {
-            self.record(|it| it.commit_requested = Some(now()));
+        if end == TransactionEnd::Commit {
+            self.update_transaction(|it| it.commit_requested = Some(now()));
         }
         self.retry("end", retries, async |it: &mut Self| it.end_txn(end).await).await?;
-        self.record(|it| it.committed |= end == End::Commit);
-        self.tell("ended");
+        self.update_transaction(|it| it.committed |= end == TransactionEnd::Commit);
+        self.log_event("ended");
         Ok(())
     }
 
     /// Recovers from a failed transaction with a new producer epoch, because the sequence numbers
     /// of the old one are unknown.
-    async fn recover(&mut self) -> Result<(), Failure> {
-        if self.record(|it| it.commit_requested.is_none()) && self.random.below(4) > 0 {
-            let abort = async |it: &mut Self| it.end_txn(End::Abort).await;
-            if self.retry("abort", Retries::Unlimited, abort).await.is_ok() {
-                self.tell("aborted");
+    async fn recover(&mut self) -> Result<(), RequestError> {
+        if self.update_transaction(|it| it.commit_requested.is_none()) && self.random.below(4) > 0 {
+            let abort = async |it: &mut Self| it.end_txn(TransactionEnd::Abort).await;
+            if self.retry("abort", RetryPolicy::Unlimited, abort).await.is_ok() {
+                self.log_event("aborted");
                 if !self.is_classic() {
                     return Ok(());
                 }
@@ -180,7 +180,7 @@ impl Producer<'_> {
         let started = now();
         let bump = async |it: &mut Self| it.init_producer_id(id, epoch).await;
         if self.random.below(2) == 0
-            && self.retry("bump its epoch", Retries::Unlimited, bump).await.is_ok()
+            && self.retry("bump its epoch", RetryPolicy::Unlimited, bump).await.is_ok()
         {
             // Count a changed producer id as a new producer instance: once the transactional id has
             // expired, even a fenced producer can register it again with InitProducerId.
@@ -194,10 +194,10 @@ impl Producer<'_> {
 
     /// Simulates a producer restart with a fresh InitProducerId, which fences all earlier
     /// instances.
-    async fn restart(&mut self) -> Result<(), Failure> {
+    async fn restart(&mut self) -> Result<(), RequestError> {
         let started = now();
         let init = async |it: &mut Self| it.init_producer_id(-1, -1).await;
-        self.retry("initialize", Retries::Unlimited, init).await?;
+        self.retry("initialize", RetryPolicy::Unlimited, init).await?;
         self.begin_instance(started);
         Ok(())
     }
@@ -211,9 +211,9 @@ impl Producer<'_> {
     async fn retry<T>(
         &mut self,
         action: &str,
-        retries: Retries,
-        mut attempt: impl AsyncFnMut(&mut Self) -> Result<T, Failure>,
-    ) -> Result<T, Failure> {
+        retries: RetryPolicy,
+        mut attempt: impl AsyncFnMut(&mut Self) -> Result<T, RequestError>,
+    ) -> Result<T, RequestError> {
         let (since, mut backoff) = (now(), PAUSE);
         loop {
             while self.client.evidence.borrow().unverified_disk {
@@ -226,11 +226,11 @@ impl Producer<'_> {
             let Err(failure) = &result else { return result };
             let is_lost = failure.code().is_none();
             self.has_lost_request |= is_lost;
-            self.tell(format!("cannot {action} yet: {failure}"));
+            self.log_event(format!("cannot {action} yet: {failure}"));
             if is_fatal(failure)
-                || is_lost && retries == Retries::UntilResponseIsLost
-                || self.client.level(JANUS_VERSION) < TRANSACTIONS
-                || self.client.gives_up(since, action, "transaction", failure)
+                || is_lost && retries == RetryPolicy::UntilResponseIsLost
+                || self.client.feature_level(JANUS_VERSION) < TRANSACTIONS
+                || self.client.check_retry_deadline(since, action, "transaction", failure)
             {
                 return result;
             }
@@ -241,7 +241,7 @@ impl Producer<'_> {
 
     /// Checks that a fencing error has a valid cause: another producer with the same transactional
     /// id, a timeout, an expiration or the producer's own delayed request.
-    fn check_failure(&self, failure: &Failure, started: Time) {
+    fn check_failure(&self, failure: &RequestError, started: Time) {
         let history = &self.client.history;
         let twins = history
             .operations()
@@ -257,7 +257,7 @@ impl Producer<'_> {
         if is_fenced(failure) && !is_explained {
             let what =
                 format!("transaction {} failed without a reason: {failure}", self.transaction);
-            self.client.evidence.borrow_mut().object("fenced", "transaction", what);
+            self.client.evidence.borrow_mut().report_violation("fenced", "transaction", what);
         }
     }
 
@@ -269,16 +269,17 @@ impl Producer<'_> {
         self.config.version < 2
     }
 
-    fn record<T>(&self, change: impl FnOnce(&mut Transaction) -> T) -> T {
+    fn update_transaction<T>(&self, change: impl FnOnce(&mut Transaction) -> T) -> T {
         change(&mut self.client.evidence.borrow_mut().transactions.all[self.transaction])
     }
 
-    fn tell(&self, what: impl std::fmt::Display) {
-        self.client.tell(format!("transaction {} of {}: {what}", self.transaction, self.config.id));
+    fn log_event(&self, what: impl std::fmt::Display) {
+        self.client
+            .log_event(format!("transaction {} of {}: {what}", self.transaction, self.config.id));
     }
 }
 
-fn is_fenced(failure: &Failure) -> bool {
+fn is_fenced(failure: &RequestError) -> bool {
     matches!(
         failure.code(),
         Some(
@@ -292,7 +293,7 @@ fn is_fenced(failure: &Failure) -> bool {
 }
 
 /// Whether an error is fatal. All other errors are retried, and the run fails if they persist.
-fn is_fatal(failure: &Failure) -> bool {
+fn is_fatal(failure: &RequestError) -> bool {
     is_fenced(failure)
         || matches!(
             failure.code(),

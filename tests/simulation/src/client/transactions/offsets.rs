@@ -8,38 +8,42 @@ use kafka::messages::txn_offset_commit::{
 };
 use kafka::messages::{OffsetFetchRequest, TxnOffsetCommitRequest};
 
-use super::{OFFSETS_TOPIC, Producer, Retries};
+use super::{OFFSETS_TOPIC, Producer, RetryPolicy};
 use crate::client::Client;
-use crate::client::polling::Cursor;
-use crate::client::wire::{Failure, accept, first};
+use crate::client::polling::FetchCursor;
+use crate::client::wire::{RequestError, check_error_code, first_entry};
 use crate::history::Partition;
 
 impl Producer<'_> {
     /// Reads the next input record, if there is one. Returns the offset to commit.
-    pub(super) async fn consume(&mut self) -> Result<Option<i64>, Failure> {
+    pub(super) async fn consume(&mut self) -> Result<Option<i64>, RequestError> {
         let config = self.config;
         let Some(from) = &config.input else { return Ok(None) };
         let fetch_offset =
             async |it: &mut Self| it.client.stable_group_offset(&config.id, from).await;
-        let offset = self.retry("fetch its offset", Retries::Unlimited, fetch_offset).await?.max(0);
+        let offset =
+            self.retry("fetch its offset", RetryPolicy::Unlimited, fetch_offset).await?.max(0);
         let fetch = async |it: &mut Self| {
             let (topic, leader) = it.client.wire.leader(from).await?;
-            let mut cursor = Cursor { offset, ..Cursor::new((topic, from.index), leader) };
+            let mut cursor =
+                FetchCursor { offset, ..FetchCursor::new((topic, from.index), leader) };
             let records = it.client.fetch_at(from, &mut cursor).await;
-            let record = records.inspect_err(|_| it.client.wire.forget(&from.topic))?.pop_first();
+            let record = records
+                .inspect_err(|_| it.client.wire.invalidate_metadata(&from.topic))?
+                .pop_first();
             Ok(record.map(|(offset, number)| (cursor.log, offset, number)))
         };
-        let input = self.retry("read its input", Retries::Unlimited, fetch).await?;
-        self.record(|it| it.input = input);
-        self.tell(format!("consumes {from} at offset {offset}"));
+        let input = self.retry("read its input", RetryPolicy::Unlimited, fetch).await?;
+        self.update_transaction(|it| it.input = input);
+        self.log_event(format!("consumes {from} at offset {offset}"));
         Ok(input.map(|(_, offset, _)| offset + 1))
     }
 
     pub(super) async fn commit_offset(
         &mut self,
         offset: i64,
-        retries: Retries,
-    ) -> Result<(), Failure> {
+        retries: RetryPolicy,
+    ) -> Result<(), RequestError> {
         let config = self.config;
         let Some(of) = &config.input else { return Ok(()) };
         if self.is_classic() {
@@ -67,7 +71,7 @@ impl Producer<'_> {
         let version = if self.is_classic() { 3 } else { 5 };
         let commit = async |it: &mut Self| {
             let response =
-                it.client.wire.ask_coordinator(&config.id, &request, version, |response| {
+                it.client.wire.call_coordinator(&config.id, &request, version, |response| {
                     response
                         .topics
                         .iter()
@@ -88,7 +92,7 @@ impl Client {
         &mut self,
         group: &str,
         of: &Partition,
-    ) -> Result<i64, Failure> {
+    ) -> Result<i64, RequestError> {
         let topic = OffsetFetchRequestTopic {
             name: of.topic.as_str().into(),
             partition_indexes: vec![of.index],
@@ -100,15 +104,15 @@ impl Client {
             ..Default::default()
         };
         let least = self.evidence.borrow().transactions.committed_offset(group);
-        let response = self.wire.ask_coordinator(group, &request, 7, |it| it.error_code).await?;
-        let fetched = first(response.topics.into_iter().flat_map(|it| it.partitions))?;
-        accept(fetched.error_code)?;
-        self.depends_on(OFFSETS_TOPIC);
+        let response = self.wire.call_coordinator(group, &request, 7, |it| it.error_code).await?;
+        let fetched = first_entry(response.topics.into_iter().flat_map(|it| it.partitions))?;
+        check_error_code(fetched.error_code)?;
+        self.record_internal_topic_id(OFFSETS_TOPIC);
         let (offset, mut evidence) = (fetched.committed_offset, self.evidence.borrow_mut());
         if evidence.unverified_disk {
             // Discard the offset and retry: the coordinator may be running on a stale disk, and the
             // recovery runbook requires applications to pause in that case.
-            return Err(Failure::Refused(ErrorCode::UnstableOffsetCommit));
+            return Err(RequestError::Refused(ErrorCode::UnstableOffsetCommit));
         }
         let writer = fetched.metadata.and_then(|it| it.parse::<usize>().ok());
         if let Some(writer) =
@@ -119,13 +123,13 @@ impl Client {
                 let what = format!(
                     "group {group} has offset {offset} from a transaction that did not commit"
                 );
-                evidence.object("aborted_offset", "transaction", what);
+                evidence.report_violation("aborted_offset", "transaction", what);
             }
         }
         if let Some(least) = least.filter(|it| offset < *it && !evidence.transactions.state_lost) {
             let what =
                 format!("group {group} has offset {offset} after a transaction committed {least}");
-            evidence.object("stale_offset", "transaction", what);
+            evidence.report_violation("stale_offset", "transaction", what);
         }
         Ok(offset)
     }

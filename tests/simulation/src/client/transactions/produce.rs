@@ -7,8 +7,8 @@ use kafka::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduc
 use lab_history::Outcome;
 use records::BatchBuilder;
 
-use super::{Producer, Retries};
-use crate::client::wire::{Failure, SERVER_TIMEOUT_MS, accept, first};
+use super::{Producer, RetryPolicy};
+use crate::client::wire::{RequestError, SERVER_TIMEOUT_MS, check_error_code, first_entry};
 use crate::client::writing::{TRANSACTIONAL_KEY, encode};
 use crate::history::{Operation, Partition};
 use crate::judge::{LogId, Record, Write};
@@ -18,11 +18,11 @@ use crate::system_calls::kernel;
 const KEYS: u64 = 3;
 const VALUE_BYTES: usize = 20;
 /// The error that the simulated client itself returns if a topic is deleted during a transaction.
-const TOPIC_DELETED: Failure = Failure::Refused(ErrorCode::InconsistentTopicId);
+const TOPIC_DELETED: RequestError = RequestError::Refused(ErrorCode::InconsistentTopicId);
 
 impl Producer<'_> {
     /// Writes the transaction's records to a random, non-empty subset of its partitions.
-    pub(super) async fn write(&mut self, retries: Retries) -> Result<(), Failure> {
+    pub(super) async fn write(&mut self, retries: RetryPolicy) -> Result<(), RequestError> {
         let mut partitions = self.config.to.clone();
         partitions.rotate_left(self.random.below(self.config.to.len() as u64) as usize);
         partitions.truncate(self.random.between((1, 4)) as usize);
@@ -32,7 +32,7 @@ impl Producer<'_> {
         Ok(())
     }
 
-    async fn write_to(&mut self, to: &Partition, retries: Retries) -> Result<(), Failure> {
+    async fn write_to(&mut self, to: &Partition, retries: RetryPolicy) -> Result<(), RequestError> {
         let log = (self.client.topic_id(&to.topic).ok_or(TOPIC_DELETED)?, to.index);
         if self.is_classic() {
             self.retry(&format!("add {to}"), retries, async |it: &mut Self| {
@@ -46,17 +46,17 @@ impl Producer<'_> {
             while !pending.is_empty() {
                 it.send(log, to, &mut pending)
                     .await
-                    .inspect_err(|_| it.client.wire.forget(&to.topic))?;
+                    .inspect_err(|_| it.client.wire.invalidate_metadata(&to.topic))?;
             }
             Ok(())
         };
         let result = self.retry(&format!("write to {to}"), retries, send).await;
-        pending.into_iter().for_each(|write| self.sent(to, write, Outcome::Info));
+        pending.into_iter().for_each(|write| self.record_write(to, write, Outcome::Info));
         result
     }
 
     fn next_write(&mut self, log: LogId) -> Write {
-        let number = self.client.evidence.borrow_mut().next_number();
+        let number = self.client.evidence.borrow_mut().next_record_number();
         // Give one in five records a unique key, so that it survives compaction.
         let key = if self.random.below(5) == 0 { KEYS + number } else { self.random.below(KEYS) };
         Write { log, number, key, tombstone: self.random.below(10) == 0, offset: None }
@@ -68,7 +68,7 @@ impl Producer<'_> {
         log: LogId,
         to: &Partition,
         pending: &mut VecDeque<Write>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), RequestError> {
         if self.client.topic_id(&to.topic) != Some(log.0) {
             return Err(TOPIC_DELETED);
         }
@@ -83,14 +83,18 @@ impl Producer<'_> {
         let version = if self.is_classic() { 10 } else { 13 };
         for response in self.client.wire.pipeline(leader, &requests, version).await? {
             let response =
-                first(response.responses.into_iter().flat_map(|it| it.partition_responses))?;
+                first_entry(response.responses.into_iter().flat_map(|it| it.partition_responses))?;
             if ErrorCode::from(response.error_code) == ErrorCode::OutOfOrderSequenceNumber {
                 self.check_sequence_error(leader, log, to);
             }
-            accept(response.error_code)?;
+            check_error_code(response.error_code)?;
             *self.session.sequences.entry(log).or_default() += 1;
-            let write = first(pending.pop_front())?;
-            self.sent(to, Write { offset: Some(response.base_offset), ..write }, Outcome::Ok);
+            let write = first_entry(pending.pop_front())?;
+            self.record_write(
+                to,
+                Write { offset: Some(response.base_offset), ..write },
+                Outcome::Ok,
+            );
         }
         Ok(())
     }
@@ -99,7 +103,7 @@ impl Producer<'_> {
         let mut batch = BatchBuilder::new(0);
         (batch.producer_id, batch.producer_epoch) = (self.session.id, self.session.epoch);
         (batch.base_sequence, batch.is_transactional) = (sequence, true);
-        let time_ms = kernel(|kernel| kernel.wall() / MILLISECOND).unwrap_or_default() as i64;
+        let time_ms = kernel(|kernel| kernel.wall_clock() / MILLISECOND).unwrap_or_default() as i64;
         let key = Some(format!("{TRANSACTIONAL_KEY}{}", write.key).into());
         batch.push(&records::Record { key, ..encode(0, time_ms, &record_of(write), VALUE_BYTES) });
         let records = Some(batch.build().expect("a batch of one small record is valid").into());
@@ -121,13 +125,13 @@ impl Producer<'_> {
 
     /// Records a transactional write for the checker. It is also recorded as a plain write, for the
     /// `read_uncommitted` and durability checks.
-    fn sent(&self, to: &Partition, write: Write, outcome: Outcome) {
+    fn record_write(&self, to: &Partition, write: Write, outcome: Outcome) {
         let result =
             write.offset.map_or("is not acknowledged".into(), |it| format!("is at offset {it}"));
-        self.tell(format!("record {} with key {} for {to} {result}", write.number, write.key));
-        self.record(|it| it.writes.push(write));
+        self.log_event(format!("record {} with key {} for {to} {result}", write.number, write.key));
+        self.update_transaction(|it| it.writes.push(write));
         let (client, records) = (self.client.number, [record_of(&write)]);
-        self.client.evidence.borrow_mut().sent(
+        self.client.evidence.borrow_mut().record_produce(
             client,
             (write.log.0, to),
             &records,
@@ -150,7 +154,7 @@ impl Producer<'_> {
                 "broker {leader} rejected the next batch of transaction {} for {to} as out of order",
                 self.transaction
             );
-            self.client.evidence.borrow_mut().object("sequence", "transaction", what);
+            self.client.evidence.borrow_mut().report_violation("sequence", "transaction", what);
         }
     }
 }

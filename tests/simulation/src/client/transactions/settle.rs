@@ -9,8 +9,8 @@ use kafka::messages::{DescribeProducersRequest, ListTransactionsRequest, WriteTx
 use tokio::time::sleep;
 
 use super::OFFSETS_TOPIC;
-use crate::client::polling::Cursor;
-use crate::client::wire::{Failure, accept};
+use crate::client::polling::FetchCursor;
+use crate::client::wire::{RequestError, check_error_code};
 use crate::client::{Client, PAUSE};
 use crate::history::{Operation, Partition, TransactionalProducer};
 use crate::judge::{LogId, now};
@@ -58,7 +58,7 @@ impl Client {
 
     /// Records the current id of a coordinator's internal topic, to detect later that it was
     /// recreated.
-    pub(super) fn depends_on(&self, topic: &'static str) {
+    pub(super) fn record_internal_topic_id(&self, topic: &'static str) {
         let id = self.topic_id(topic).unwrap_or_default();
         if !id.is_nil() || self.evidence.borrow().metadata_lost {
             self.evidence.borrow_mut().transactions.state_topics.entry(topic).or_insert(id);
@@ -68,26 +68,26 @@ impl Client {
 
     pub(super) fn check_state_topics(&self) {
         let mut evidence = self.evidence.borrow_mut();
-        let forgotten = self.metadata.forgotten_topics();
+        let forgotten = self.metadata.lost_topics();
         let mut topics = evidence.transactions.state_topics.iter();
         let is_lost = topics.any(|(name, id)| {
             self.topic_id(name).is_some_and(|it| it != *id)
                 || *name == OFFSETS_TOPIC && forgotten.contains(id)
         });
         evidence.transactions.state_lost |= is_lost && evidence.metadata_lost;
-        evidence.transactions.displaced_topics = self.metadata.displaced_topics();
+        evidence.transactions.displaced_topics = self.metadata.lost_topics_with_reused_names();
     }
 
-    async fn check_coordinators(&mut self) -> Result<(), Failure> {
+    async fn check_coordinators(&mut self) -> Result<(), RequestError> {
         let request = ListTransactionsRequest {
             state_filters: ACTIVE_STATES.map(Into::into).into(),
             ..Default::default()
         };
         for broker in 1..=self.history.brokers as i32 {
-            let response = self.wire.ask(broker, &request, 0).await?;
-            accept(response.error_code)?;
+            let response = self.wire.call(broker, &request, 0).await?;
+            check_error_code(response.error_code)?;
             if let Some(it) = response.transaction_states.first() {
-                return Err(Failure::Silence(format!(
+                return Err(RequestError::Silence(format!(
                     "{} is in state {}",
                     it.transactional_id, it.transaction_state
                 )));
@@ -99,8 +99,9 @@ impl Client {
     /// Returns the end offset once the last stable offset has reached it.
     async fn wait_until_stable(&mut self, partition: &Partition) -> Option<i64> {
         let attempt = async |it: &mut Self| {
-            it.wire.forget(&partition.topic);
-            let (end, stable) = (it.latest(partition).await?, it.stable_offset(partition).await?);
+            it.wire.invalidate_metadata(&partition.topic);
+            let (end, stable) =
+                (it.latest_offset(partition).await?, it.last_stable_offset(partition).await?);
             if stable >= end {
                 return Ok(end);
             }
@@ -108,7 +109,7 @@ impl Client {
             if it.evidence.borrow().transactions.may_lack_markers(topic) {
                 it.abort_open_transactions(partition).await?;
             }
-            Err(Failure::Silence(format!(
+            Err(RequestError::Silence(format!(
                 "the last stable offset of {partition} is {stable} of {end}"
             )))
         };
@@ -117,13 +118,13 @@ impl Client {
 
     /// Aborts hanging transactions (open in a partition but unknown to every coordinator), as
     /// `janus transactions abort` does.
-    async fn abort_open_transactions(&mut self, partition: &Partition) -> Result<(), Failure> {
+    async fn abort_open_transactions(&mut self, partition: &Partition) -> Result<(), RequestError> {
         let (_, leader) = self.wire.leader(partition).await?;
         let (name, partition_indexes) =
             (kafka::Str::from(partition.topic.as_str()), vec![partition.index]);
         let topics =
             vec![TopicRequest { name: name.clone(), partition_indexes: partition_indexes.clone() }];
-        let response = self.wire.ask(leader, &DescribeProducersRequest { topics }, 0).await?;
+        let response = self.wire.call(leader, &DescribeProducersRequest { topics }, 0).await?;
         let producers = response
             .topics
             .iter()
@@ -138,15 +139,15 @@ impl Client {
                 topics: topics.clone(),
                 ..Default::default()
             });
-        self.tell(format!("janus transactions abort in {partition}"));
+        self.log_event(format!("janus transactions abort in {partition}"));
         self.wire
-            .ask(leader, &WriteTxnMarkersRequest { markers: markers.collect() }, 1)
+            .call(leader, &WriteTxnMarkersRequest { markers: markers.collect() }, 1)
             .await
             .map(drop)
     }
 
     async fn read_committed(&mut self, log: LogId, partition: &Partition, broker: i32, end: i64) {
-        let mut cursor = Cursor::new(log, broker);
+        let mut cursor = FetchCursor::new(log, broker);
         let read = async |it: &mut Self| {
             let mut fetches = 0;
             while cursor.offset < end {
@@ -156,12 +157,12 @@ impl Client {
                 if let Err(failure) = it.fetch_at(partition, &mut cursor).await {
                     // Fall back to the current leader: this replica may be corrupt or have been
                     // reassigned.
-                    it.wire.forget(&partition.topic);
+                    it.wire.invalidate_metadata(&partition.topic);
                     (_, cursor.broker) = it.wire.leader(partition).await?;
                     return Err(failure);
                 }
                 if cursor.offset == offset {
-                    return Err(Failure::Silence(format!(
+                    return Err(RequestError::Silence(format!(
                         "broker {broker} serves {partition} up to {offset} of {end}"
                     )));
                 }
@@ -176,14 +177,14 @@ impl Client {
     async fn eventually<T>(
         &mut self,
         kind: &'static str,
-        mut attempt: impl AsyncFnMut(&mut Self) -> Result<T, Failure>,
+        mut attempt: impl AsyncFnMut(&mut Self) -> Result<T, RequestError>,
     ) -> Option<T> {
         let since = now();
         while self.evidence.borrow().violation.is_none() {
             match attempt(self).await {
                 Ok(result) => return Some(result),
                 Err(failure) if self.evidence.borrow().is_overdue(since) => {
-                    self.evidence.borrow_mut().object(
+                    self.evidence.borrow_mut().report_violation(
                         kind,
                         "transaction",
                         format!("long after the last fault: {failure}"),

@@ -4,16 +4,16 @@
 use std::path::Path;
 
 use client::words::plural;
-use config::{Usage, known_key, topic_key, validate_broker_config, validate_topic_config};
+use config::{Support, known_key, topic_key, validate_broker_config, validate_topic_config};
 use metadata::features::{GROUP_VERSION, METADATA_VERSION, TRANSACTION_VERSION, level_of};
 use metadata::{ClusterImage, ConfigResource, Partition};
 use metadata_kraft::KraftMetadata;
-use metadata_zookeeper::Handover;
+use metadata_zookeeper::HandoverReport;
 use partition_log::{PartitionDirectory, checkpoint, find_legacy_segment};
 use security::{AclBinding, Operation, Permission, ResourceType};
 use serde::Serialize;
 
-use super::translation::{Properties, Source, Translation};
+use super::translation::{KafkaFlavor, Properties, TranslatedConfig};
 
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Findings {
@@ -22,13 +22,16 @@ pub(super) struct Findings {
 }
 
 /// Summarizes the matching partitions as "N partitions, such as X". `None` if there are none.
-fn partitions(image: &ClusterImage, matches: impl Fn(&Partition) -> bool) -> Option<String> {
+fn summarize_partitions(
+    image: &ClusterImage,
+    matches: impl Fn(&Partition) -> bool,
+) -> Option<String> {
     let mut found = image.partitions.values().filter(|it| matches(it));
     let first = found.next()?;
     Some(format!("{}, such as {}", plural(found.count() + 1, "partition"), first.id))
 }
 
-fn is_moving(partition: &Partition) -> bool {
+fn is_reassigning(partition: &Partition) -> bool {
     !partition.adding_replicas.is_empty() || !partition.removing_replicas.is_empty()
 }
 
@@ -44,7 +47,7 @@ pub(super) fn is_kafka_3(metadata: &KraftMetadata) -> bool {
 }
 
 impl Findings {
-    pub(super) fn of_node_id(&mut self, kafka: &Properties, key: &str, found: i32) {
+    pub(super) fn check_node_id(&mut self, kafka: &Properties, key: &str, found: i32) {
         let configured = kafka.get(key).and_then(|it| it.parse::<i32>().ok());
         if let Some(id) = configured.filter(|it| *it >= 0 && *it != found) {
             self.blockers.push(format!("{key} is {id}, but log.dirs belongs to broker {found}"));
@@ -53,7 +56,7 @@ impl Findings {
 
     /// Blocks the migration if the broker's address comes from deprecated keys such as `port` and
     /// `host.name`. Kafka 2.8 falls back to these keys, but Janus ignores them.
-    pub(super) fn of_legacy_address(&mut self, kafka: &Properties) {
+    pub(super) fn check_legacy_address(&mut self, kafka: &Properties) {
         for (old, default, new) in [
             ("port", "9092", "listeners"),
             ("host.name", "", "listeners"),
@@ -68,7 +71,7 @@ impl Findings {
         }
     }
 
-    pub(super) fn of_translation(&mut self, translation: &Translation) {
+    pub(super) fn check_translation(&mut self, translation: &TranslatedConfig) {
         if !translation.dropped.is_empty() {
             let keys = translation.dropped.join(", ");
             self.warnings.push(format!("these keys have no effect and are left out: {keys}"));
@@ -77,8 +80,8 @@ impl Findings {
 
     /// Warns of the changes that clients and tools will see after the move to Janus. The warnings
     /// are generic, because the affected clients cannot be identified.
-    pub(super) fn of_clients(&mut self, source: Source) {
-        if source != Source::Kraft4 {
+    pub(super) fn warn_of_client_changes(&mut self, source: KafkaFlavor) {
+        if source != KafkaFlavor::Kraft4 {
             self.warnings.push(
                 "clients will lose the old request versions that Kafka 4 removed (KIP-896), such as Produce below 3, \
                  Fetch below 4 and ListOffsets 0; Java clients need 2.1 or later; Kafka 3.7 and later count such \
@@ -87,13 +90,15 @@ impl Findings {
             );
         }
         let lost = match source {
-            Source::ZooKeeper => "JMX and metric reporters",
-            Source::Kraft3 | Source::Kraft4 => "JMX, metric reporters and --bootstrap-controller",
+            KafkaFlavor::ZooKeeper => "JMX and metric reporters",
+            KafkaFlavor::Kraft3 | KafkaFlavor::Kraft4 => {
+                "JMX, metric reporters and --bootstrap-controller"
+            }
         };
         self.warnings.push(format!("tools will lose {lost}; see docs/reference/compatibility.md"));
     }
 
-    pub(super) fn of_kraft(&mut self, metadata: &KraftMetadata, has_authorizer: bool) {
+    pub(super) fn check_kraft(&mut self, metadata: &KraftMetadata, has_authorizer: bool) {
         let image = &metadata.image;
         for what in &metadata.unsupported {
             self.blockers
@@ -119,19 +124,23 @@ impl Findings {
                 "min.insync.replicas has no dynamic default, so it must be the same in the files of all nodes".into(),
             );
         }
-        self.of_image_for_janus(image);
+        self.check_image_for_janus(image);
     }
 
     /// Blocks the migration if any replica is out of sync. Call this only for a running cluster,
     /// because ISRs shrink while a cluster shuts down.
-    pub(super) fn of_running_replicas(&mut self, image: &ClusterImage) {
-        if let Some(behind) = partitions(image, |it| it.isr.len() < it.replicas.len()) {
+    pub(super) fn check_replicas_in_sync(&mut self, image: &ClusterImage) {
+        if let Some(behind) = summarize_partitions(image, |it| it.isr.len() < it.replicas.len()) {
             self.blockers
                 .push(format!("replicas are out of sync ({behind}); wait until they catch up"));
         }
     }
 
-    pub(super) fn of_ensemble_for_janus(&mut self, handover: &Handover, has_authorizer: bool) {
+    pub(super) fn check_ensemble_for_janus(
+        &mut self,
+        handover: &HandoverReport,
+        has_authorizer: bool,
+    ) {
         let image = &handover.image;
         if image.cluster_id.is_none() {
             self.blockers.push(
@@ -156,7 +165,7 @@ impl Findings {
 ));
         }
         if handover.kafka_is_running {
-            self.of_running_replicas(image);
+            self.check_replicas_in_sync(image);
             if handover.used_by_janus {
                 self.warnings.push(
                     "Janus has used this ensemble before and will reject Kafka's changes until you accept them; see \
@@ -165,21 +174,21 @@ impl Findings {
                 );
             }
         }
-        self.of_image_for_janus(image);
+        self.check_image_for_janus(image);
     }
 
-    fn of_image_for_janus(&mut self, image: &ClusterImage) {
-        if let Some(moving) = partitions(image, is_moving) {
+    fn check_image_for_janus(&mut self, image: &ClusterImage) {
+        if let Some(moving) = summarize_partitions(image, is_reassigning) {
             self.blockers.push(format!("reassignments are in progress ({moving}); wait for them"));
         }
         for (resource, values) in &image.configs {
             for (key, value) in values.iter() {
-                self.of_config_for_janus(resource, key, value);
+                self.check_config_for_janus(resource, key, value);
             }
         }
     }
 
-    fn of_config_for_janus(&mut self, resource: &ConfigResource, key: &str, value: &str) {
+    fn check_config_for_janus(&mut self, resource: &ConfigResource, key: &str, value: &str) {
         let (owner, checked) = match resource {
             ConfigResource::Topic(name) => {
                 (format!("topic {name}"), validate_topic_config(key, value))
@@ -199,12 +208,12 @@ impl Findings {
             ));
         } else if let Err(reason) = checked {
             self.warnings.push(format!("{owner}: {key} will be ignored: {reason}"));
-        } else if definition.is_some_and(|it| it.usage != Usage::Used) {
+        } else if definition.is_some_and(|it| it.usage != Support::Used) {
             self.warnings.push(format!("{owner}: {key} will have no effect"));
         }
     }
 
-    pub(super) fn of_ensemble_for_kafka(&mut self, handover: &Handover) {
+    pub(super) fn check_ensemble_for_kafka(&mut self, handover: &HandoverReport) {
         let image = &handover.image;
         if handover.was_left {
             self.blockers.push(
@@ -231,7 +240,7 @@ impl Findings {
                 "Kafka cannot read ACLs whose resource name ZooKeeper cannot store ({path}); delete them"
             ));
         }
-        if let Some(waiting) = partitions(image, Partition::needs_log_reports) {
+        if let Some(waiting) = summarize_partitions(image, Partition::needs_log_reports) {
             self.blockers.push(format!(
                 "Kafka might elect an incomplete log ({waiting}); start all brokers, wait for a healthy cluster \
                  and shut them down gracefully"
@@ -271,7 +280,7 @@ impl Findings {
     }
 
     /// Checks the files in a log directory. `is_stopped` means that no server should be using it.
-    pub(super) fn of_directory(&mut self, directory: &Path, is_stopped: bool) {
+    pub(super) fn check_directory(&mut self, directory: &Path, is_stopped: bool) {
         let entries = match std::fs::read_dir(directory) {
             Ok(entries) => entries.flatten(),
             Err(error) => {
@@ -318,9 +327,9 @@ mod tests {
 
     use super::*;
 
-    fn handover(records: &[Record]) -> Handover {
+    fn handover(records: &[Record]) -> HandoverReport {
         let cluster = Record::Cluster(Cluster { id: "5L6g3nShT-eMCtK--X86sw".into() });
-        Handover {
+        HandoverReport {
             image: ClusterImage::from_records(records.iter().chain([&cluster])),
             unsupported: Vec::new(),
             kafka_is_running: true,
@@ -336,10 +345,10 @@ mod tests {
     }
 
     #[test]
-    fn each_obstacle_to_janus_is_named() {
+    fn each_migration_blocker_is_reported() {
         let behind = Partition { isr: vec![1].into(), ..partition("orders", 0, &[1, 2]) };
         let mut findings = Findings::default();
-        findings.of_ensemble_for_janus(
+        findings.check_ensemble_for_janus(
             &handover(&[
                 behind.into(),
                 config(ConfigResource::Broker(1), "listener.name.a.ssl.key.password", "encrypted"),
@@ -354,11 +363,11 @@ mod tests {
     }
 
     #[test]
-    fn an_address_in_the_keys_of_kafka_2_blocks_until_it_is_restated() {
+    fn deprecated_address_keys_block_the_migration_until_replaced() {
         let blockers = |pairs: &[(&str, &str)]| {
             let mut findings = Findings::default();
             findings
-                .of_legacy_address(&pairs.iter().map(|it| (it.0.into(), it.1.into())).collect());
+                .check_legacy_address(&pairs.iter().map(|it| (it.0.into(), it.1.into())).collect());
             findings.blockers.len()
         };
         assert_eq!(blockers(&[("port", "6667"), ("advertised.host.name", "a")]), 2);
@@ -367,13 +376,13 @@ mod tests {
     }
 
     #[test]
-    fn each_obstacle_to_kafka_is_named() {
+    fn each_rollback_blocker_is_reported() {
         let recovering = partition("orders", 0, &[1, 2]).without_isr();
         let group =
             config(ConfigResource::Group("billing".into()), "consumer.session.timeout.ms", "50000");
         let mut findings = Findings::default();
         let encoded_acl = Some("/janus/acls/x".to_owned());
-        findings.of_ensemble_for_kafka(&Handover {
+        findings.check_ensemble_for_kafka(&HandoverReport {
             encoded_acl,
             ..handover(&[recovering.into(), group])
         });

@@ -16,7 +16,7 @@ pub(super) fn compare(image: &ClusterImage, broker: BrokerId, log_dirs: &[PathBu
     let mut missing = BTreeSet::from_iter(assigned.map(|it| it.id.clone()));
     let mut unknown = BTreeSet::new();
     let metadata_logs = Vec::from_iter(log_dirs.iter().map(|it| kraft_directory::metadata_log(it)));
-    // Skip unreadable directories, which `Findings::of_directory` reports.
+    // Skip unreadable directories, which `Findings::check_directory` reports.
     for entry in log_dirs.iter().flat_map(fs::read_dir).flatten().flatten() {
         let (name, path) = (entry.file_name(), entry.path());
         let Some(PartitionDirectory::Partition { topic, partition }) =

@@ -6,16 +6,16 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use client::words::plural;
 use config::address::VoterAddress;
-use config::kafka_directory::{self, Identity};
+use config::kafka_directory::{self, DirectoryIdentity};
 use config::{Role, kraft_directory};
 use metadata::adopted::{self, AdoptedMetadata};
 use metadata::identity::frame;
-use metadata_kraft::{KraftMetadata, Tail};
+use metadata_kraft::{KraftMetadata, PartialTailPolicy};
 
 use super::findings::{Findings, is_kafka_3};
-use super::translation::{Additions, Properties, Source, Translation, list, render};
-use super::{Prepare, check_unused, identify, inventory, load, load_broker, log_dirs, report};
-use crate::arguments::Common;
+use super::translation::{AddedSettings, KafkaFlavor, Properties, TranslatedConfig, list, render};
+use super::{Prepare, check_unused, inventory, load, load_broker, log_dirs, read_identity, report};
+use crate::arguments::GlobalOptions;
 
 /// The names of the checkpoint files of a Janus broker and of a Janus controller. If either file
 /// exists, a Janus broker has already started, and a rollback to KRaft is no longer possible.
@@ -27,7 +27,7 @@ const WAY_BACK: &str =
 /// A Kafka broker, controller or both.
 pub(super) struct Node {
     kafka: Properties,
-    identity: Identity,
+    identity: DirectoryIdentity,
     /// The broker's log directories. Empty for a controller-only node.
     log_dirs: Vec<PathBuf>,
     /// The directory of the metadata log, and then the other log directories.
@@ -35,9 +35,9 @@ pub(super) struct Node {
 }
 
 /// A Kafka node's metadata, and its configuration translated for Janus.
-struct Examined {
+struct ExaminedNode {
     metadata: KraftMetadata,
-    translation: Translation,
+    translation: TranslatedConfig,
     /// The ports of the broker's listeners.
     ports: Vec<u16>,
 }
@@ -51,13 +51,13 @@ impl Node {
         }
         let mut directories = vec![first.clone()];
         directories.extend(log_dirs.iter().filter(|it| **it != first).cloned());
-        let identity = identify(&directories, kafka_directory::identify_kraft)?;
+        let identity = read_identity(&directories, kafka_directory::identify_kraft)?;
         Ok(Self { kafka, identity, log_dirs, directories })
     }
 
     pub(super) async fn plan(
         &self,
-        common: &Common,
+        common: &GlobalOptions,
         controllers: &[(i32, String)],
         secret_file: &Path,
     ) -> Result<()> {
@@ -77,19 +77,19 @@ impl Node {
 
     pub(super) async fn prepare(
         &self,
-        common: &Common,
+        common: &GlobalOptions,
         options: &Prepare,
         secret_file: &Path,
     ) -> Result<()> {
         let mut findings = Findings::default();
         check_unused(&self.directories, &mut findings);
-        let Some(Examined { metadata, translation, ports }) =
+        let Some(ExaminedNode { metadata, translation, ports }) =
             self.examine(&options.controllers, secret_file, &mut findings).await
         else {
             return report(common, &findings, String::new);
         };
         self.check_controllers(options, &metadata, &mut findings);
-        let broker = (!self.log_dirs.is_empty()).then(|| render(&translation.broker()));
+        let broker = (!self.log_dirs.is_empty()).then(|| render(&translation.broker_properties()));
         let files =
             options.files(broker, &translation, &self.directories, &ports, &mut findings)?;
         let cluster_id = self.identity.cluster_id;
@@ -100,7 +100,7 @@ impl Node {
         ));
         let controller_dir = std::path::absolute(&options.controller_dir)?;
         let controller_dir = options.controller.map(|_| controller_dir.as_path());
-        if let Some(directory) = controller_dir.filter(|it| !can_hold(it, &copy)) {
+        if let Some(directory) = controller_dir.filter(|it| !is_unused_or_has_copy(it, &copy)) {
             findings.blockers.push(format!(
                 "{} has the files of another controller or an earlier attempt; move them aside",
                 directory.display()
@@ -124,14 +124,14 @@ impl Node {
         })
     }
 
-    pub(super) fn undo(&self, common: &Common, dry_run: bool) -> Result<()> {
+    pub(super) fn undo(&self, common: &GlobalOptions, dry_run: bool) -> Result<()> {
         let mut findings = Findings::default();
         let controller_dir = kraft_directory::controller_directory(&self.directories[0]);
         if !dry_run {
             let all = Vec::from_iter(self.directories.iter().chain(&controller_dir).cloned());
             check_unused(&all, &mut findings);
         }
-        findings.blockers.extend(self.outdated());
+        findings.blockers.extend(self.outdated_reason());
         let log = kraft_directory::metadata_log(&self.directories[0]);
         if !log.is_dir() {
             findings.blockers.push(format!("Kafka's metadata log {} is missing", log.display()));
@@ -154,7 +154,7 @@ impl Node {
     }
 
     /// Explains why Kafka's metadata is outdated, if a Janus broker has started.
-    fn outdated(&self) -> Option<String> {
+    fn outdated_reason(&self) -> Option<String> {
         let controller_dir = kraft_directory::controller_directory(&self.directories[0]);
         let directories = self.directories.iter().chain(&controller_dir);
         let mut checkpoints = directories.flat_map(|it| CHECKPOINTS.map(|name| it.join(name)));
@@ -173,26 +173,27 @@ impl Node {
         controllers: &[(i32, String)],
         secret_file: &Path,
         findings: &mut Findings,
-    ) -> Option<Examined> {
-        if let Some(reason) = self.outdated() {
+    ) -> Option<ExaminedNode> {
+        if let Some(reason) = self.outdated_reason() {
             findings.blockers.push(reason);
             return None;
         }
         let is_running =
             self.directories.iter().any(|it| kafka_directory::check_unused(it).is_err());
-        let tail = if is_running { Tail::Growing } else { Tail::Complete };
+        let tail =
+            if is_running { PartialTailPolicy::Growing } else { PartialTailPolicy::Complete };
         let metadata =
             metadata_kraft::read(&kraft_directory::metadata_log(&self.directories[0]), tail);
         let metadata = metadata.map_err(|error| findings.blockers.push(error.to_string())).ok()?;
-        findings.of_node_id(&self.kafka, "node.id", self.identity.node_id);
-        let source = if is_kafka_3(&metadata) { Source::Kraft3 } else { Source::Kraft4 };
+        findings.check_node_id(&self.kafka, "node.id", self.identity.node_id);
+        let source = if is_kafka_3(&metadata) { KafkaFlavor::Kraft3 } else { KafkaFlavor::Kraft4 };
         let additions =
-            Additions { source, broker_id: self.identity.node_id, controllers, secret_file };
-        let translation = Translation::new(self.kafka.clone(), &additions);
-        findings.of_translation(&translation);
+            AddedSettings { source, broker_id: self.identity.node_id, controllers, secret_file };
+        let translation = TranslatedConfig::new(self.kafka.clone(), &additions);
+        findings.check_translation(&translation);
         let mut ports = Vec::new();
         if !self.log_dirs.is_empty() {
-            match load_broker(&translation.broker()).await {
+            match load_broker(&translation.broker_properties()).await {
                 Ok((server, _)) => {
                     ports.extend(server.listeners.listeners.iter().map(|it| it.port))
                 }
@@ -201,16 +202,17 @@ impl Node {
         }
         if self.voters(&metadata).contains(&self.identity.node_id) {
             let (id, endpoint) = &controllers[0];
-            let controller = translation.controller(*id, endpoint, Path::new("/nonexistent"));
+            let controller =
+                translation.controller_properties(*id, endpoint, Path::new("/nonexistent"));
             if let Err(error) = load(Role::Controller, &controller) {
                 findings.blockers.push(format!("for the controller: {error:#}"));
             }
         }
-        findings.of_kraft(&metadata, !list(&self.kafka, "authorizer.class.name").is_empty());
+        findings.check_kraft(&metadata, !list(&self.kafka, "authorizer.class.name").is_empty());
         if is_running {
-            findings.of_running_replicas(&metadata.image);
+            findings.check_replicas_in_sync(&metadata.image);
         }
-        self.log_dirs.iter().for_each(|it| findings.of_directory(it, !is_running));
+        self.log_dirs.iter().for_each(|it| findings.check_directory(it, !is_running));
         if !self.log_dirs.is_empty() {
             let mismatches =
                 inventory::compare(&metadata.image, self.identity.node_id, &self.log_dirs);
@@ -219,9 +221,9 @@ impl Node {
             if is_running { &mut findings.warnings } else { &mut findings.blockers }
                 .extend(mismatches);
         }
-        findings.of_clients(source);
+        findings.warn_of_client_changes(source);
         findings.warnings.push(WAY_BACK.into());
-        Some(Examined { metadata, translation, ports })
+        Some(ExaminedNode { metadata, translation, ports })
     }
 
     /// Checks that the new controllers replace a majority of Kafka's voters, because only a
@@ -269,7 +271,7 @@ impl Node {
 }
 
 /// Whether a controller's directory is unused, or already has this `copy` of Kafka's metadata.
-fn can_hold(directory: &Path, copy: &[u8]) -> bool {
+fn is_unused_or_has_copy(directory: &Path, copy: &[u8]) -> bool {
     if let Ok(earlier) = fs::read(directory.join(adopted::FILE)) {
         return earlier == copy && directory.join(META_PROPERTIES).exists();
     }

@@ -13,17 +13,17 @@ use clap::{Args, Subcommand};
 use client::words::plural;
 use cluster::secure::write_private;
 use config::directory::{self, ClusterId, DirectoryError};
-use config::kafka_directory::{self, Identity, Owner};
-use config::{Role, Server, kraft_directory, parse_host_port, setting};
-use metadata_zookeeper::{Handover, ZooKeeperConfig, inspect_handover};
+use config::kafka_directory::{self, DirectoryIdentity, Owner};
+use config::{Role, ServerConfig, kraft_directory, parse_host_port, setting};
+use metadata_zookeeper::{HandoverReport, ZooKeeperConfig, inspect_handover};
 use serde_json::json;
 use startup::Security;
 use uuid::Uuid;
 
 use self::findings::Findings;
-use self::translation::{Additions, Properties, Source, Translation, list, render};
+use self::translation::{AddedSettings, KafkaFlavor, Properties, TranslatedConfig, list, render};
 use super::voters::parse_voter;
-use crate::arguments::Common;
+use crate::arguments::GlobalOptions;
 use crate::{AlreadyReported, Usage};
 
 const UNPROTECTED: &str = "janus.zookeeper.allow.unprotected.credentials";
@@ -99,7 +99,7 @@ pub(crate) struct Undo {
 }
 
 impl Adopt {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         match self {
             Self::Plan(it) => it.run(common).await,
             Self::Prepare(it) => it.run(common).await,
@@ -127,28 +127,28 @@ const INTERPRETED_KEYS: [&str; 12] = [
 ];
 
 /// A Kafka broker's identity, its configuration translated for Janus, and the problems found.
-struct Examined {
-    identity: Identity,
+struct ExaminedBroker {
+    identity: DirectoryIdentity,
     directories: Vec<PathBuf>,
-    translation: Translation,
+    translation: TranslatedConfig,
     /// The cluster's metadata and state, as read from ZooKeeper. `None` if the configuration or
     /// the ensemble cannot be read.
-    handover: Option<Handover>,
+    handover: Option<HandoverReport>,
     /// The ports of the broker's listeners.
     ports: Vec<u16>,
     findings: Findings,
 }
 
 /// The new configuration files and their contents.
-struct Files(Vec<(PathBuf, String)>);
+struct ConfigFiles(Vec<(PathBuf, String)>);
 
-impl Files {
+impl ConfigFiles {
     fn write(&self) -> Result<()> {
         self.0.iter().try_for_each(|(path, text)| write_private(path, text))
     }
 }
 
-impl std::fmt::Display for Files {
+impl std::fmt::Display for ConfigFiles {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let paths = Vec::from_iter(self.0.iter().map(|(path, _)| path.display().to_string()));
         f.write_str(&paths.join(" and "))
@@ -156,7 +156,7 @@ impl std::fmt::Display for Files {
 }
 
 impl Plan {
-    async fn run(self, common: &Common) -> Result<()> {
+    async fn run(self, common: &GlobalOptions) -> Result<()> {
         let scratch = tempfile::tempdir()?;
         let secret = scratch.path().join("secret");
         write_private(&secret, &Uuid::new_v4().to_string())?;
@@ -181,31 +181,32 @@ impl Plan {
         kafka: Properties,
         controllers: &[(i32, String)],
         secret_file: &Path,
-    ) -> Result<Examined> {
+    ) -> Result<ExaminedBroker> {
         let directories = log_dirs(&kafka);
-        let identity = identify(&directories, kafka_directory::identify)?;
+        let identity = read_identity(&directories, kafka_directory::identify)?;
         let mut findings = Findings::default();
-        findings.of_node_id(&kafka, "broker.id", identity.node_id);
-        findings.of_legacy_address(&kafka);
-        let additions = Additions {
-            source: Source::ZooKeeper,
+        findings.check_node_id(&kafka, "broker.id", identity.node_id);
+        findings.check_legacy_address(&kafka);
+        let additions = AddedSettings {
+            source: KafkaFlavor::ZooKeeper,
             broker_id: identity.node_id,
             controllers,
             secret_file,
         };
-        let mut translation = Translation::new(kafka, &additions);
-        findings.of_translation(&translation);
+        let mut translation = TranslatedConfig::new(kafka, &additions);
+        findings.check_translation(&translation);
         let mut ports = Vec::new();
-        let broker = translation.broker();
+        let broker = translation.broker_properties();
         let inspected = async {
             let (server, security) = load_broker(&broker).await?;
-            let handover = inspect(&broker, &server, security, None, identity).await?;
+            let handover = inspect_ensemble(&broker, &server, security, None, identity).await?;
             anyhow::Ok((server, handover))
         };
         let handover = match inspected.await {
             Ok((server, handover)) => {
                 ports.extend(server.listeners.listeners.iter().map(|it| it.port));
-                findings.of_ensemble_for_janus(&handover, server.settings.authorizer().is_some());
+                findings
+                    .check_ensemble_for_janus(&handover, server.settings.authorizer().is_some());
                 let is_exposed = !handover.image.credentials.is_empty()
                     && !server.settings.get(setting!("zookeeper.set.acl"));
                 if is_exposed && translation.add(UNPROTECTED, "true") {
@@ -222,7 +223,8 @@ impl Plan {
             }
         };
         let (id, endpoint) = &controllers[0];
-        let controller = translation.controller(*id, endpoint, Path::new("/nonexistent"));
+        let controller =
+            translation.controller_properties(*id, endpoint, Path::new("/nonexistent"));
         if let Some(error) =
             handover.as_ref().and_then(|_| load(Role::Controller, &controller).err())
         {
@@ -230,9 +232,9 @@ impl Plan {
         }
         let is_stopped =
             handover.as_ref().is_some_and(|it| !it.kafka_is_running && it.janus_session.is_none());
-        directories.iter().for_each(|it| findings.of_directory(it, is_stopped));
-        findings.of_clients(Source::ZooKeeper);
-        Ok(Examined { identity, directories, translation, handover, ports, findings })
+        directories.iter().for_each(|it| findings.check_directory(it, is_stopped));
+        findings.warn_of_client_changes(KafkaFlavor::ZooKeeper);
+        Ok(ExaminedBroker { identity, directories, translation, handover, ports, findings })
     }
 
     fn properties(&self) -> Result<Properties> {
@@ -265,8 +267,8 @@ impl Plan {
 }
 
 impl Prepare {
-    async fn run(self, common: &Common) -> Result<()> {
-        let secret_file = common.named_secret_file()?.ok_or_else(|| {
+    async fn run(self, common: &GlobalOptions) -> Result<()> {
+        let secret_file = common.secret_file_flag()?.ok_or_else(|| {
             Usage::new(
                 "--secret-file is required; generate one with `head -c 32 /dev/urandom | base64`, and copy it to \
                  every machine",
@@ -277,7 +279,7 @@ impl Prepare {
         if is_kraft(&kafka) {
             return kraft::Node::new(kafka)?.prepare(common, &self, &secret_file).await;
         }
-        let Examined { identity, directories, translation, handover, ports, mut findings } =
+        let ExaminedBroker { identity, directories, translation, handover, ports, mut findings } =
             Plan::examine(kafka, &self.controllers, &secret_file).await?;
         if handover.as_ref().is_some_and(|it| it.kafka_is_running) {
             findings.blockers = vec![
@@ -292,13 +294,13 @@ impl Prepare {
             }
         }
         check_unused(&directories, &mut findings);
-        let broker = Some(render(&translation.broker()));
+        let broker = Some(render(&translation.broker_properties()));
         let files = self.files(broker, &translation, &directories, &ports, &mut findings)?;
         if findings.blockers.is_empty() {
             self.format_controller(identity.cluster_id)?;
             files.write()?;
             for directory in &directories {
-                kafka_directory::hand_over(directory, Owner::Janus, Uuid::new_v4())?;
+                kafka_directory::change_owner(directory, Owner::Janus, Uuid::new_v4())?;
             }
         }
         report(common, &findings, || {
@@ -311,11 +313,11 @@ impl Prepare {
     fn files(
         &self,
         broker: Option<String>,
-        translation: &Translation,
+        translation: &TranslatedConfig,
         directories: &[PathBuf],
         ports: &[u16],
         findings: &mut Findings,
-    ) -> Result<Files> {
+    ) -> Result<ConfigFiles> {
         let controller_dir = std::path::absolute(&self.controller_dir)?;
         let mut files = Vec::from_iter(broker.map(|it| (self.out.join("broker.properties"), it)));
         if let Some((id, endpoint)) = self.own_controller()? {
@@ -327,7 +329,7 @@ impl Prepare {
                     "--controllers: the broker on this machine uses the port of {endpoint}; choose another"
                 ));
             }
-            let properties = translation.controller(*id, endpoint, &controller_dir);
+            let properties = translation.controller_properties(*id, endpoint, &controller_dir);
             files.push((self.out.join("controller.properties"), render(&properties)));
         }
         for (path, text) in &files {
@@ -337,7 +339,7 @@ impl Prepare {
                     .push(format!("{} exists and differs; move it aside", path.display()));
             }
         }
-        Ok(Files(files))
+        Ok(ConfigFiles(files))
     }
 
     fn format_controller(&self, cluster: ClusterId) -> Result<(), DirectoryError> {
@@ -362,7 +364,7 @@ impl Prepare {
 }
 
 impl Undo {
-    async fn run(self, common: &Common) -> Result<()> {
+    async fn run(self, common: &GlobalOptions) -> Result<()> {
         let properties = read(&self.config)?;
         if is_kraft(&properties) {
             let kafka = Plan { config: self.config.clone(), set: Vec::new() }.properties()?;
@@ -382,7 +384,7 @@ impl Undo {
             ))
         })?;
         let directories = server.settings.log_dirs();
-        let identity = identify(&directories, kafka_directory::identify)?;
+        let identity = read_identity(&directories, kafka_directory::identify)?;
         let connect = self.zookeeper.as_deref();
         if let Some(adopted) = directories.iter().find(|it| kraft_directory::is_adopted(it)) {
             let path = adopted.display();
@@ -391,24 +393,25 @@ impl Undo {
             ))
             .into());
         }
-        let mut handover = inspect(&properties, &server, security, connect, identity).await?;
+        let mut handover =
+            inspect_ensemble(&properties, &server, security, connect, identity).await?;
         let mut findings = Findings::default();
         if self.dry_run {
             handover.janus_session = None;
         } else {
             check_unused(&directories, &mut findings);
         }
-        findings.of_ensemble_for_kafka(&handover);
+        findings.check_ensemble_for_kafka(&handover);
         if !handover.image.brokers.contains_key(&identity.node_id) && handover.used_by_janus {
             findings.warnings.push(format!(
                 "node {} is not a registered broker, which is expected only if it never started as Janus",
                 identity.node_id
             ));
         }
-        directories.iter().for_each(|it| findings.of_directory(it, !self.dry_run));
+        directories.iter().for_each(|it| findings.check_directory(it, !self.dry_run));
         if findings.blockers.is_empty() && !self.dry_run {
             for directory in &directories {
-                kafka_directory::hand_over(directory, Owner::Kafka, Uuid::new_v4())?;
+                kafka_directory::change_owner(directory, Owner::Kafka, Uuid::new_v4())?;
             }
         }
         report(common, &findings, || match self.dry_run {
@@ -435,10 +438,10 @@ fn read(path: &Path) -> Result<Properties, Usage> {
 }
 
 /// Reads the node ID and cluster ID of the directories. Fails if they disagree.
-fn identify(
+fn read_identity(
     directories: &[PathBuf],
-    read: fn(&Path) -> Result<Identity, DirectoryError>,
-) -> Result<Identity> {
+    read: fn(&Path) -> Result<DirectoryIdentity, DirectoryError>,
+) -> Result<DirectoryIdentity> {
     let first = read(directories.first().context("log.dirs is empty")?)?;
     for directory in directories {
         let other = read(directory)?;
@@ -461,7 +464,7 @@ fn check_unused(directories: &[PathBuf], findings: &mut Findings) {
 }
 
 /// Checks a configuration as the server does at startup, including its key stores and JAAS entries.
-fn load(role: Role, properties: &Properties) -> Result<(Server, Security)> {
+fn load(role: Role, properties: &Properties) -> Result<(ServerConfig, Security)> {
     let file = tempfile::NamedTempFile::new()?;
     write_private(file.path(), &render(properties))?;
     // Formats config errors without line numbers, which would refer to the temporary file instead
@@ -470,28 +473,31 @@ fn load(role: Role, properties: &Properties) -> Result<(Server, Security)> {
         let errors = errors.errors.iter().map(|it| format!("{}; {}", it.reason, it.suggestion));
         anyhow::anyhow!(Vec::from_iter(errors).join("\n"))
     };
-    let server = Server::load(role, file.path(), &[], config::environment()).map_err(explain)?;
+    let server =
+        ServerConfig::load(role, file.path(), &[], config::environment()).map_err(explain)?;
     let security = Security::load(role, &server).map_err(explain)?;
     for listener in server.listeners.listeners.iter().filter(|_| role == Role::Broker) {
-        security.listener(&server.settings, listener, None).map_err(|it| explain(it.into()))?;
+        security
+            .load_listener(&server.settings, listener, None)
+            .map_err(|it| explain(it.into()))?;
     }
     Ok((server, security))
 }
 
-async fn load_broker(properties: &Properties) -> Result<(Server, Security)> {
+async fn load_broker(properties: &Properties) -> Result<(ServerConfig, Security)> {
     let properties = properties.clone();
     // Use a blocking thread, because loading a listener's security settings may block on the
     // network.
     tokio::task::spawn_blocking(move || load(Role::Broker, &properties)).await?
 }
 
-async fn inspect(
+async fn inspect_ensemble(
     broker: &Properties,
-    server: &Server,
+    server: &ServerConfig,
     security: Security,
     connect: Option<&str>,
-    identity: Identity,
-) -> Result<Handover> {
+    identity: DirectoryIdentity,
+) -> Result<HandoverReport> {
     let ignored = broker.get("janus.zookeeper.ignored.metadata").cloned().unwrap_or_default();
     let connect = connect.or(server.settings.get(setting!("zookeeper.connect")));
     let config = ZooKeeperConfig {
@@ -513,11 +519,15 @@ async fn inspect(
     Ok(inspect_handover(&config).await?)
 }
 
-fn report(common: &Common, findings: &Findings, success: impl FnOnce() -> String) -> Result<()> {
+fn report(
+    common: &GlobalOptions,
+    findings: &Findings,
+    success: impl FnOnce() -> String,
+) -> Result<()> {
     let is_ready = findings.blockers.is_empty();
     let document =
         json!({ "ready": is_ready, "blockers": findings.blockers, "warnings": findings.warnings });
-    common.output().say(&document, || {
+    common.output().show_message(&document, || {
         let warnings = findings.warnings.iter().map(|it| format!("warning: {it}"));
         let blockers = findings.blockers.iter().map(|it| format!("blocked: {it}"));
         let last = if is_ready { success() } else { "nothing was changed".to_owned() };

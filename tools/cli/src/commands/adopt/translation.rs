@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use config::providers::is_provider_key;
-use config::{Scope, Usage, known_key, parse_host_port, server_key};
+use config::{Scope, Support, known_key, parse_host_port, server_key};
 
 pub(super) type Properties = BTreeMap<String, String>;
 
@@ -25,15 +25,15 @@ const BROKER_ONLY: [&str; 8] = [
 
 /// The mode and major release of the Kafka cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Source {
+pub(super) enum KafkaFlavor {
     ZooKeeper,
     Kraft3,
     Kraft4,
 }
 
 /// The settings that Janus needs and Kafka's file lacks.
-pub(super) struct Additions<'a> {
-    pub(super) source: Source,
+pub(super) struct AddedSettings<'a> {
+    pub(super) source: KafkaFlavor,
     pub(super) broker_id: i32,
     /// The node ID and `HOST:PORT` of every Janus controller.
     pub(super) controllers: &'a [(i32, String)],
@@ -41,7 +41,7 @@ pub(super) struct Additions<'a> {
 }
 
 #[derive(Debug)]
-pub(super) struct Translation {
+pub(super) struct TranslatedConfig {
     /// The broker's properties, from which the controller's are derived.
     all: Properties,
     controller_listener: String,
@@ -54,8 +54,8 @@ pub(super) struct Translation {
     pub(super) dropped: Vec<String>,
 }
 
-impl Translation {
-    pub(super) fn new(mut all: Properties, additions: &Additions<'_>) -> Self {
+impl TranslatedConfig {
+    pub(super) fn new(mut all: Properties, additions: &AddedSettings<'_>) -> Self {
         if let Some(difference) = all.remove("log.message.timestamp.difference.max.ms") {
             for key in ["log.message.timestamp.before.max.ms", AFTER_MAX] {
                 all.entry(key.into()).or_insert_with(|| difference.clone());
@@ -63,11 +63,11 @@ impl Translation {
         }
         // When migrating from a release before Kafka 4, keep its default of no limit on future
         // record timestamps. Kafka 4 lowered the limit to one hour.
-        if additions.source != Source::Kraft4 {
+        if additions.source != KafkaFlavor::Kraft4 {
             all.entry(AFTER_MAX.into()).or_insert_with(|| i64::MAX.to_string());
         }
         let has_no_effect = |key: &String, _: &mut String| {
-            known_key(key).is_some_and(|it| matches!(it.usage, Usage::Unused | Usage::Retired))
+            known_key(key).is_some_and(|it| matches!(it.usage, Support::Unused | Support::Retired))
                 || is_ignored_by_kafka(key)
         };
         let dropped = all.extract_if(.., has_no_effect).map(|(key, _)| key).collect();
@@ -89,8 +89,8 @@ impl Translation {
             dropped,
         };
         let has_tls = match additions.source {
-            Source::ZooKeeper => this.add_controller_listener(),
-            Source::Kraft3 | Source::Kraft4 => this.replace_quorum(additions.controllers),
+            KafkaFlavor::ZooKeeper => this.add_controller_listener(),
+            KafkaFlavor::Kraft3 | KafkaFlavor::Kraft4 => this.replace_quorum(additions.controllers),
         };
         let endpoints = Vec::from_iter(additions.controllers.iter().map(|it| it.1.as_str()));
         let entry =
@@ -182,14 +182,19 @@ impl Translation {
         !self.all.contains_key(key) && self.all.insert(key.into(), value.into()).is_none()
     }
 
-    pub(super) fn broker(&self) -> Properties {
-        self.without(Scope::Controller)
+    pub(super) fn broker_properties(&self) -> Properties {
+        self.without_scope(Scope::Controller)
     }
 
-    pub(super) fn controller(&self, id: i32, endpoint: &str, directory: &Path) -> Properties {
+    pub(super) fn controller_properties(
+        &self,
+        id: i32,
+        endpoint: &str,
+        directory: &Path,
+    ) -> Properties {
         let name = &self.controller_listener;
         let own_prefix = format!("listener.name.{}.", name.to_lowercase());
-        let mut properties = self.without(Scope::Broker);
+        let mut properties = self.without_scope(Scope::Broker);
         properties.retain(|key, _| {
             let is_of_broker_listener = key.starts_with("sasl.")
                 || key.starts_with("listener.name.") && !key.starts_with(&own_prefix);
@@ -214,7 +219,7 @@ impl Translation {
         properties
     }
 
-    fn without(&self, scope: Scope) -> Properties {
+    fn without_scope(&self, scope: Scope) -> Properties {
         let mut properties = self.all.clone();
         properties.retain(|key, _| known_key(key).is_none_or(|it| it.scope != scope));
         properties
@@ -236,7 +241,7 @@ fn listener_name(entry: &str) -> String {
 /// requires. In Janus, such an entry could admit users that Kafka rejects.
 fn is_ignored_by_kafka(key: &str) -> bool {
     known_key(key).is_some_and(|it| it.name == "sasl.jaas.config")
-        && config::listener_key(key).is_none_or(|(scope, _)| !scope.contains('.'))
+        && config::parse_listener_key(key).is_none_or(|(scope, _)| !scope.contains('.'))
 }
 
 /// Formats settings as a Java properties file.
@@ -259,14 +264,24 @@ pub(super) fn render(properties: &Properties) -> String {
 mod tests {
     use super::*;
 
-    fn translate(text: &str) -> Translation {
+    fn translate(text: &str) -> TranslatedConfig {
         let pairs = text.lines().filter_map(|it| it.trim().split_once('='));
         let controllers = &[(101, "a:9093".to_owned()), (102, "b:9093".to_owned())];
-        let source =
-            if text.contains("process.roles") { Source::Kraft4 } else { Source::ZooKeeper };
-        let additions =
-            Additions { source, broker_id: 1001, controllers, secret_file: Path::new("/secret") };
-        Translation::new(pairs.map(|(key, value)| (key.into(), value.into())).collect(), &additions)
+        let source = if text.contains("process.roles") {
+            KafkaFlavor::Kraft4
+        } else {
+            KafkaFlavor::ZooKeeper
+        };
+        let additions = AddedSettings {
+            source,
+            broker_id: 1001,
+            controllers,
+            secret_file: Path::new("/secret"),
+        };
+        TranslatedConfig::new(
+            pairs.map(|(key, value)| (key.into(), value.into())).collect(),
+            &additions,
+        )
     }
 
     #[test]
@@ -283,8 +298,8 @@ mod tests {
              log.message.timestamp.before.max.ms=7",
         );
         assert_eq!(translation.dropped, ["background.threads", "inter.broker.protocol.version"]);
-        let broker = translation.broker();
-        let controller = translation.controller(102, "b:9093", Path::new("/meta"));
+        let broker = translation.broker_properties();
+        let controller = translation.controller_properties(102, "b:9093", Path::new("/meta"));
         for (key, of_broker, of_controller) in [
             ("node.id", Some("1001"), Some("102")),
             ("broker.id", None, None),
@@ -298,7 +313,7 @@ mod tests {
             let values = [&broker, &controller].map(|it| it.get(key).map(String::as_str));
             assert_eq!(values, [of_broker, of_controller], "{key}");
         }
-        assert_eq!(translate("").broker()[AFTER_MAX], i64::MAX.to_string());
+        assert_eq!(translate("").broker_properties()[AFTER_MAX], i64::MAX.to_string());
     }
 
     #[test]
@@ -308,7 +323,7 @@ mod tests {
              inter.broker.listener.name=inner
              listener.name.inner.ssl.keystore.location=/key",
         );
-        let controller = translation.controller(101, "a:9093", Path::new("/meta"));
+        let controller = translation.controller_properties(101, "a:9093", Path::new("/meta"));
         assert!(controller[PROTOCOL_MAP].ends_with(",JANUS_CONTROLLER:SSL"));
         assert_eq!(controller["listeners"], "JANUS_CONTROLLER://:9093");
         assert_eq!(controller["listener.name.janus_controller.ssl.keystore.location"], "/key");
@@ -328,12 +343,12 @@ mod tests {
              listener.name.quorum.plain.sasl.jaas.config=login",
         );
         assert_eq!(translation.dropped, ["listener.name.quorum.plain.sasl.jaas.config"]);
-        let broker = translation.broker();
+        let broker = translation.broker_properties();
         assert_eq!(broker["listeners"], "PLAINTEXT://:9092");
         for key in ["process.roles", "advertised.listeners", VOTERS, AFTER_MAX] {
             assert!(!broker.contains_key(key), "{key}");
         }
-        let controller = translation.controller(101, "a:9093", Path::new("/meta"));
+        let controller = translation.controller_properties(101, "a:9093", Path::new("/meta"));
         assert_eq!(controller["listeners"], "QUORUM://[::1]:9093");
         assert_eq!(controller[PROTOCOL_MAP], "PLAINTEXT:PLAINTEXT,QUORUM:SSL");
         assert_eq!(controller[VOTERS], "101@a:9093,102@b:9093");
@@ -349,12 +364,12 @@ mod tests {
              config.providers.file.class=d",
         );
         assert_eq!(translation.dropped, ["listener.name.x.sasl.jaas.config", "sasl.jaas.config"]);
-        let controller = translation.controller(101, "a:9093", Path::new("/meta"));
+        let controller = translation.controller_properties(101, "a:9093", Path::new("/meta"));
         assert_eq!(controller["config.providers.file.class"], "d");
     }
 
     #[test]
-    fn any_text_survives_the_file() {
+    fn any_text_round_trips_through_a_properties_file() {
         let properties = Properties::from([("a b=".into(), "x\\y #z\n\u{e9}\u{1f600}\"q".into())]);
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), render(&properties)).unwrap();

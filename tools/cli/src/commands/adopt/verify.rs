@@ -18,7 +18,7 @@ use security::AclFilter;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::arguments::Common;
+use crate::arguments::GlobalOptions;
 use crate::{AlreadyReported, Usage};
 
 /// The DescribeConfigs sources of dynamic configs: topic, broker and default broker.
@@ -59,7 +59,7 @@ struct Snapshot {
 }
 
 impl Verify {
-    pub(super) async fn run(self, common: &Common) -> Result<()> {
+    pub(super) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let read = |path: &PathBuf| -> Result<Snapshot> {
             serde_json::from_str(&text::read(path)?).map_err(|error| {
                 let path = path.display();
@@ -82,11 +82,11 @@ impl Verify {
             serde_json::to_writer_pretty(file, &now)?;
             return Ok(common
                 .output()
-                .say(&json!({ "saved": path }), || format!("saved {counts}"))?);
+                .show_message(&json!({ "saved": path }), || format!("saved {counts}"))?);
         }
         let differences = before.unwrap_or_default().differences(&now);
         let document = json!({ "equal": differences.is_empty(), "differences": differences });
-        common.output().say(&document, || match differences.len() {
+        common.output().show_message(&document, || match differences.len() {
             0 => format!("no differences in {counts}"),
             count => {
                 let shown = differences[..count.min(DIFFERENCES_SHOWN)].join("\n");
@@ -117,7 +117,7 @@ impl Snapshot {
                 snapshot.offsets.insert(key, offset);
             }
         }
-        snapshot.add_access(client).await?;
+        snapshot.add_security_metadata(client).await?;
         Ok(snapshot)
     }
 
@@ -185,8 +185,10 @@ impl Snapshot {
         for config in &configs {
             let sources = if is_topic { &DYNAMIC_SOURCES[..1] } else { &DYNAMIC_SOURCES[1..] };
             if sources.contains(&config.config_source) {
-                let value =
-                    comparable(config.value.as_deref().unwrap_or_default(), config.config_type);
+                let value = normalize_value(
+                    config.value.as_deref().unwrap_or_default(),
+                    config.config_type,
+                );
                 self.values.insert(format!("{} of {owner}", config.name), value);
             }
         }
@@ -194,7 +196,7 @@ impl Snapshot {
         Ok(policy.and_then(|it| it.value.as_deref()).is_some_and(|it| it.contains("compact")))
     }
 
-    async fn add_access(&mut self, client: &mut Client) -> Result<()> {
+    async fn add_security_metadata(&mut self, client: &mut Client) -> Result<()> {
         let any = AclFilter::ANY;
         let probe = DescribeAclsRequest {
             resource_type_filter: any,
@@ -284,7 +286,7 @@ async fn fetch_crc(client: &mut Client, leader: Destination<'_>, topic: FetchTop
 
 /// Removes the spaces around the entries of a list. Kafka describes a list without them, and Janus
 /// as it was set.
-fn comparable(value: &str, config_type: i8) -> String {
+fn normalize_value(value: &str, config_type: i8) -> String {
     match config_type {
         LIST_TYPE => Vec::from_iter(value.split(',').map(str::trim)).join(","),
         _ => value.to_owned(),
@@ -324,7 +326,7 @@ mod tests {
 
     #[test]
     fn spaces_matter_except_around_the_entries_of_a_list() {
-        assert_eq!(comparable("compact, delete", LIST_TYPE), "compact,delete");
-        assert_eq!(comparable("a, b", 2), "a, b");
+        assert_eq!(normalize_value("compact, delete", LIST_TYPE), "compact,delete");
+        assert_eq!(normalize_value("a, b", 2), "a, b");
     }
 }

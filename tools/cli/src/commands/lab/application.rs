@@ -1,21 +1,21 @@
 //! `janus lab run EXPERIMENT -- COMMAND`: tests the user's application.
 
 use anyhow::Result;
-use lab::experiment::{Act, Experiment, Limits, Load};
+use lab::experiment::{Experiment, FaultKind, Limits, WorkloadConfig};
 use lab::report::ApplicationReport;
-use lab::run::Moment;
-use lab::system::cannot;
+use lab::run::ProgressEvent;
+use lab::system::unsupported_reason;
 
-use super::show::{conclude_with, say};
-use super::{Modes, Run, Source, release};
+use super::show::{show_progress, verdict_to_result_with};
+use super::{ExperimentSource, Modes, Run, kafka_release};
 use crate::commands::up::Interrupts;
 use crate::output::{Output, Table};
-use crate::{Unknown, Usage};
+use crate::{Inconclusive, Usage};
 
 impl Run {
     pub(super) async fn test_application(
         &self,
-        source: &Source,
+        source: &ExperimentSource,
         mut experiment: Experiment,
         output: &Output,
     ) -> Result<()> {
@@ -25,44 +25,51 @@ impl Run {
             let overrides = [vec![("limits".into(), "none".into())], self.set.clone()].concat();
             experiment.limits = self.experiment(source, &overrides)?.limits;
         }
-        if let Some(reason) = self.unsupported(source, &experiment) {
+        if let Some(reason) = self.unsupported_setting(source, &experiment) {
             return Err(Usage::new(format!("cannot test an application with {reason}")).into());
         }
-        let folder = self.folder(&format!("{}-{}", experiment.name, experiment.seed));
+        let folder = self.output_directory(&format!("{}-{}", experiment.name, experiment.seed));
         let plan = self.plan(experiment, source, self.mode.unwrap_or(Modes::Raft), &folder)?;
         for system in &plan.systems {
-            if let Some(reason) = cannot(system.as_ref(), &plan.experiment) {
-                return Err(Unknown(format!("{} was not tested: {reason}", system.name())).into());
+            if let Some(reason) = unsupported_reason(system.as_ref(), &plan.experiment) {
+                return Err(
+                    Inconclusive(format!("{} was not tested: {reason}", system.name())).into()
+                );
             }
         }
         let mut interrupts = Interrupts::new()?;
         let bar = output.progress(text::escape(&plan.experiment.about));
-        let tell = |moment: Moment<'_>| say(&bar, output, plan.repeats.len(), &moment);
-        let runs = lab::run::application::run(&plan, &tell, interrupts.next()).await;
+        let on_progress =
+            |moment: ProgressEvent<'_>| show_progress(&bar, output, plan.repeats.len(), &moment);
+        let runs = lab::run::application::run(&plan, &on_progress, interrupts.next()).await;
         bar.finish_and_clear();
         let report = ApplicationReport::new(&plan, runs?);
         lab::report::write_application(&report)?;
         output.show(&report, || table(&report))?;
         output.note(format!("report written to {}", report.report.display()));
-        conclude_with(report.verdict, &report.reasons())
+        verdict_to_result_with(report.verdict, &report.reasons())
     }
 
     /// Describes the first experiment setting that is unsupported with a user's application.
-    fn unsupported(&self, source: &Source, experiment: &Experiment) -> Option<&'static str> {
+    fn unsupported_setting(
+        &self,
+        source: &ExperimentSource,
+        experiment: &Experiment,
+    ) -> Option<&'static str> {
         let Limits { group_gap_ms, admin_gap_ms, admin_p99_ms, .. } = experiment.limits;
         let properties =
-            |it: &Load| (it.producer_properties(), it.consumer_properties(), it.profile);
+            |it: &WorkloadConfig| (it.producer_properties(), it.consumer_properties(), it.profile);
         let is_own =
             source.file.is_some() || self.set.iter().any(|(key, _)| key.starts_with("load."));
         let reasons = [
             (
-                self.beside.iter().any(|it| release(it).is_none()),
+                self.beside.iter().any(|it| kafka_release(it).is_none()),
                 "a cluster description; each repeat needs an empty cluster",
             ),
             (experiment.sweep.is_some(), "a sweep; choose one of its values with --set"),
             (experiment.cluster.idle_partitions > 0, "cluster.idle_partitions; remove it"),
             (
-                experiment.faults.iter().any(|it| it.act == Act::Replace),
+                experiment.faults.iter().any(|it| it.act == FaultKind::Replace),
                 "`replace`; the proxy has a fixed set of brokers",
             ),
             (
@@ -70,7 +77,7 @@ impl Run {
                 "this limit; use write_gap_ms, write_p99_ms or read_gap_ms",
             ),
             (
-                is_own && properties(&experiment.load) != properties(&Load::default()),
+                is_own && properties(&experiment.load) != properties(&WorkloadConfig::default()),
                 "client settings in [load]; set them in the application",
             ),
         ];

@@ -4,17 +4,17 @@ use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
 use anyhow::Result;
-use history::{Judgement, check};
-use lab::report::together;
+use history::{VerdictKind, check};
+use lab::report::combine_verdicts;
 use lab::run::{read_application_history, read_history};
 use serde::Serialize;
 
-use super::show::conclude_with;
+use super::show::verdict_to_result_with;
 use crate::output::{Format, Output, print};
-use crate::{Unknown, Usage};
+use crate::{Inconclusive, Usage};
 
 #[derive(Serialize)]
-struct Checked {
+struct CheckedHistory {
     history: PathBuf,
     #[serde(flatten)]
     verdict: Verdict,
@@ -25,7 +25,7 @@ struct Checked {
 enum Verdict {
     Workload(Box<history::Verdict>),
     Application {
-        verdict: Judgement,
+        verdict: VerdictKind,
         #[serde(flatten)]
         records: application::Verdict,
     },
@@ -35,13 +35,13 @@ impl Verdict {
     fn of(path: &Path) -> Result<Self> {
         if let Some(history) = read_application_history(path)? {
             let records = application::check(&history);
-            return Ok(Self::Application { verdict: records.judgement(), records });
+            return Ok(Self::Application { verdict: records.kind(), records });
         }
         let (history, final_read) = read_history(path)?;
         Ok(Self::Workload(Box::new(check(&history, final_read))))
     }
 
-    fn judgement(&self) -> Judgement {
+    fn judgement(&self) -> VerdictKind {
         match self {
             Self::Workload(it) => it.verdict,
             Self::Application { verdict, .. } => *verdict,
@@ -82,7 +82,7 @@ fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// Finds the client history files at `path`: a file, or a run, suite, sweep or plain directory.
-fn histories(path: &Path) -> io::Result<Vec<PathBuf>> {
+fn find_histories(path: &Path) -> io::Result<Vec<PathBuf>> {
     if !path.metadata()?.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
@@ -99,17 +99,17 @@ fn histories(path: &Path) -> io::Result<Vec<PathBuf>> {
 /// Verifies the histories (logs of client operations) at `path`. An unreadable file does not cause
 /// exit status 1, which is reserved for violations.
 pub(super) fn verify(path: &Path, output: &Output) -> Result<()> {
-    let paths = histories(path)
+    let paths = find_histories(path)
         .map_err(|error| Usage::new(format!("cannot read {}: {error}", path.display())))?;
     let mut checked = Vec::new();
     for history in paths {
-        let verdict = Verdict::of(&history).map_err(|error| Unknown(format!("{error:#}")))?;
-        checked.push(Checked { history, verdict });
+        let verdict = Verdict::of(&history).map_err(|error| Inconclusive(format!("{error:#}")))?;
+        checked.push(CheckedHistory { history, verdict });
     }
     match output.format {
         Format::Json => output.show(&checked, Default::default)?,
         _ => {
-            for Checked { history, verdict } in &checked {
+            for CheckedHistory { history, verdict } in &checked {
                 print(&text::escape_lines(&format!("{}\n{verdict}", history.display())))?;
             }
         }
@@ -126,5 +126,8 @@ pub(super) fn verify(path: &Path, output: &Output) -> Result<()> {
         };
         reasons.push(why.into());
     }
-    conclude_with(together(checked.iter().map(|it| it.verdict.judgement())), &reasons)
+    verdict_to_result_with(
+        combine_verdicts(checked.iter().map(|it| it.verdict.judgement())),
+        &reasons,
+    )
 }

@@ -2,12 +2,12 @@
 //! campaigns, which repeat faults many times to find bugs.
 
 use anyhow::{Context, Result};
-use lab::experiment::{BuiltIn, CAMPAIGNS, Experiment, Limits, SUITE, Timeouts};
-use lab::report::{Campaign, Suite, campaigns_table, export_all, together};
-use lab::run::Plan;
+use lab::experiment::{BuiltInExperiment, CAMPAIGNS, Experiment, Limits, SUITE, Timeouts};
+use lab::report::{Campaign, SuiteReport, campaigns_table, combine_verdicts, export_all};
+use lab::run::RunPlan;
 
-use super::show::{conclude, run};
-use super::{Modes, Run, word};
+use super::show::{run, verdict_to_result};
+use super::{Modes, Run, command_line_name};
 use crate::commands::up::Interrupts;
 use crate::output::{Output, Table};
 
@@ -22,15 +22,15 @@ const ROUNDS: u32 = 10;
 impl Run {
     /// Runs the standard suite of experiments with equal timeouts on all systems. Then repeats the
     /// `leader-pause` experiment with each system's default timeouts.
-    pub(super) async fn suite(self, output: &Output) -> Result<()> {
+    pub(super) async fn run_suite(self, output: &Output) -> Result<()> {
         let modes = self.mode.unwrap_or(Modes::Both);
-        let mut experiments: Vec<(BuiltIn, Experiment)> =
+        let mut experiments: Vec<(BuiltInExperiment, Experiment)> =
             SUITE.iter().map(|it| (*it, it.experiment())).collect();
         for (_, experiment) in &mut experiments {
             experiment.timeouts = Timeouts::Equal;
-            self.adjust(experiment);
+            self.apply_flags(experiment);
         }
-        let folder = self.folder(&format!("suite-{}", experiments[0].1.seed));
+        let folder = self.output_directory(&format!("suite-{}", experiments[0].1.seed));
         let hangs = experiments.iter().find(|(it, _)| it.name == HANGS).cloned();
         let delivered = hangs.map(|(it, experiment)| {
             let timeouts = Timeouts::Default;
@@ -48,7 +48,7 @@ impl Run {
             let name = if last { format!("{HANGS}-as-delivered") } else { built_in.name.into() };
             output.note(format!("{name}: {}", experiment.about));
             let mut plan = self.plan(experiment, &built_in.into(), modes, &folder.join(name))?;
-            self.pin(&mut plan)?;
+            self.add_settings_to_invocation(&mut plan)?;
             let report = run(&plan, &mut interrupts, output).await?;
             let interrupted = report.interrupted;
             if last {
@@ -61,21 +61,21 @@ impl Run {
             }
         }
         export_all(&folder, reports.iter().chain(&others))?;
-        let command = self.invocation("suite".into(), modes)?.line();
-        let suite = Suite::new(reports, &others, folder.join("report.html"), command);
+        let command = self.invocation("suite".into(), modes)?.command_line();
+        let suite = SuiteReport::new(reports, &others, folder.join("report.html"), command);
         lab::report::write_suite(&suite)?;
         output.show(&suite, || suite_table(&suite))?;
         output.note(format!("report written to {}", suite.report.display()));
-        conclude(suite.verdict, &suite.runs)
+        verdict_to_result(suite.verdict, &suite.runs)
     }
 
     /// Adds the timeouts, repetition count and limits of `plan` to the command line that reproduces
     /// it. This is needed because a set of experiments overrides these settings of each experiment.
-    fn pin(&self, plan: &mut Plan) -> Result<()> {
-        let Plan { experiment, invocation, .. } = plan;
+    fn add_settings_to_invocation(&self, plan: &mut RunPlan) -> Result<()> {
+        let RunPlan { experiment, invocation, .. } = plan;
         let options = &mut invocation.options;
         for (flag, value) in [
-            ("--timeouts", word(experiment.timeouts)),
+            ("--timeouts", command_line_name(experiment.timeouts)),
             ("--repeats", experiment.repeats.to_string()),
         ] {
             match options.iter().position(|it| it == flag) {
@@ -83,7 +83,7 @@ impl Run {
                 None => options.extend([flag.to_owned(), value]),
             }
         }
-        let own = BuiltIn::find(&experiment.name)
+        let own = BuiltInExperiment::find(&experiment.name)
             .context("not a built-in experiment")?
             .experiment()
             .limits;
@@ -95,16 +95,16 @@ impl Run {
 
     /// Runs `janus lab run campaigns`, which repeats every kind of fault many times. Each result is
     /// saved immediately, so that `--resume` can continue an interrupted run.
-    pub(super) async fn campaigns(mut self, output: &Output) -> Result<()> {
+    pub(super) async fn run_campaigns(mut self, output: &Output) -> Result<()> {
         let modes = self.mode.unwrap_or(Modes::Both);
         let campaigns = CAMPAIGNS.iter().map(|(name, repeats)| {
-            let built_in = BuiltIn::find(name).expect("a test finds every campaign");
+            let built_in = BuiltInExperiment::find(name).expect("a test finds every campaign");
             let mut experiment = Experiment { repeats: *repeats, ..built_in.experiment() };
-            self.adjust(&mut experiment);
+            self.apply_flags(&mut experiment);
             (built_in, experiment)
         });
-        let campaigns: Vec<(BuiltIn, Experiment)> = campaigns.collect();
-        let folder = self.folder(&format!("campaigns-{}", campaigns[0].1.seed));
+        let campaigns: Vec<(BuiltInExperiment, Experiment)> = campaigns.collect();
+        let folder = self.output_directory(&format!("campaigns-{}", campaigns[0].1.seed));
         let table = self.table.clone().unwrap_or_else(|| folder.join("campaigns.md"));
         let mut done: Vec<Campaign> = Vec::new();
         let mut interrupts = Interrupts::new()?;
@@ -120,7 +120,7 @@ impl Run {
                 let experiment = Experiment { repeats, ..experiment.clone() };
                 let mut plan =
                     self.plan(experiment, &(*built_in).into(), modes, &folder.join(built_in.name))?;
-                self.pin(&mut plan)?;
+                self.add_settings_to_invocation(&mut plan)?;
                 let report = run(&plan, &mut interrupts, output).await?;
                 let interrupted = report.interrupted;
                 let campaign = Campaign { report, planned };
@@ -144,16 +144,19 @@ impl Run {
         output.show(&runs().collect::<Vec<_>>(), || {
             let mut shown = Table::new(["experiment", "repeats", "verdict"]);
             for Campaign { report, planned } in &done {
-                let repeats = format!("{} of {planned}", report.repeats());
+                let repeats = format!("{} of {planned}", report.completed_repeats());
                 shown.row([report.about.clone(), repeats, report.verdict.to_string()]);
             }
             shown
         })?;
-        conclude(together(done.iter().map(|campaign| campaign.report.verdict)), runs())
+        verdict_to_result(
+            combine_verdicts(done.iter().map(|campaign| campaign.report.verdict)),
+            runs(),
+        )
     }
 }
 
-fn suite_table(suite: &Suite) -> Table {
+fn suite_table(suite: &SuiteReport) -> Table {
     let mut table =
         Table::new(["experiment", "metric", "raft", "zookeeper", "ratio", "result", "verdict"]);
     for it in suite.experiments.iter().chain(&suite.delivered) {

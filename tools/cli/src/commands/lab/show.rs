@@ -3,27 +3,27 @@
 
 use anyhow::{Result, anyhow};
 use client::words::plural;
-use history::Judgement;
+use history::VerdictKind;
 use indicatif::ProgressBar;
-use lab::report::{Report, Run, SystemReport, median, worst};
-use lab::run::{Moment, Plan};
+use lab::report::{RepeatSummary, Report, SystemReport, max_or_zero, median};
+use lab::run::{ProgressEvent, RunPlan};
 
-use crate::Unknown;
+use crate::Inconclusive;
 use crate::commands::up::Interrupts;
 use crate::output::{Output, Table};
 
 /// Runs an experiment and prints its progress. Ctrl-C stops it gracefully. Consecutive runs share
 /// `interrupts`, so that a signal between two runs is not lost.
 pub(super) async fn run(
-    plan: &Plan,
+    plan: &RunPlan,
     interrupts: &mut Interrupts,
     output: &Output,
 ) -> Result<Report> {
     let title = format!("{}: {}", plan.experiment.name, plan.experiment.about);
     let bar = output.progress(text::escape(&title));
     let count = plan.repeats.len();
-    let tell = |moment: Moment<'_>| say(&bar, output, count, &moment);
-    let results = lab::run::run(plan, &tell, interrupts.next()).await;
+    let on_progress = |moment: ProgressEvent<'_>| show_progress(&bar, output, count, &moment);
+    let results = lab::run::run(plan, &on_progress, interrupts.next()).await;
     bar.finish_and_clear();
     let results = results?;
     for (system, reason) in &results.left_out {
@@ -37,14 +37,19 @@ pub(super) async fn run(
 }
 
 /// Shows progress in one line, and prints each finished step above it.
-pub(super) fn say(bar: &ProgressBar, output: &Output, count: usize, moment: &Moment<'_>) {
+pub(super) fn show_progress(
+    bar: &ProgressBar,
+    output: &Output,
+    count: usize,
+    moment: &ProgressEvent<'_>,
+) {
     let set_message = |line: String| bar.set_message(text::escape(&line).into_owned());
     match moment {
-        Moment::Starts { system } => set_message(format!("starting {system}")),
-        Moment::Told { system, repeat, what } => {
+        ProgressEvent::ClusterStarting { system } => set_message(format!("starting {system}")),
+        ProgressEvent::Message { system, repeat, what } => {
             set_message(format!("{system} {repeat}/{count}: {what}"))
         }
-        Moment::ApplicationEnds(run) => {
+        ProgressEvent::ApplicationRepeatFinished(run) => {
             let line = format!(
                 "{} {}/{count} {}: {}",
                 run.system_id,
@@ -54,7 +59,7 @@ pub(super) fn say(bar: &ProgressBar, output: &Output, count: usize, moment: &Mom
             );
             bar.suspend(|| output.note(line.trim_end_matches(": ")));
         }
-        Moment::Ends(cycle) => {
+        ProgressEvent::RepeatFinished(cycle) => {
             let what = match cycle.reasons.as_slice() {
                 [] => format!(
                     "write gap {:.0} ms, {} acknowledged",
@@ -75,32 +80,37 @@ pub(super) fn say(bar: &ProgressBar, output: &Output, count: usize, moment: &Mom
 pub(super) fn show(report: &Report, output: &Output) -> Result<()> {
     output.show(report, || table(report))?;
     output.note(format!("report written to {}", report.report.display()));
-    if let (Judgement::Unknown, [system, ..]) = (report.verdict, report.left_out.as_slice()) {
-        return Err(Unknown(format!("{} was not tested: {}", system.what, system.why)).into());
+    if let (VerdictKind::Unknown, [system, ..]) = (report.verdict, report.left_out.as_slice()) {
+        return Err(Inconclusive(format!("{} was not tested: {}", system.what, system.why)).into());
     }
-    conclude(report.verdict, &report.runs)
+    verdict_to_result(report.verdict, &report.runs)
 }
 
 /// Converts an experiment's overall result (pass, fail or unknown) into the command's result. An
 /// error gives the reasons from the runs that had this result.
-pub(super) fn conclude<'a>(
-    verdict: Judgement,
-    runs: impl IntoIterator<Item = &'a Run>,
+pub(super) fn verdict_to_result<'a>(
+    verdict: VerdictKind,
+    runs: impl IntoIterator<Item = &'a RepeatSummary>,
 ) -> Result<()> {
     let deciding = runs.into_iter().filter(|run| run.verdict == verdict);
-    conclude_with(verdict, &deciding.flat_map(|run| run.reasons.clone()).collect::<Vec<_>>())
+    verdict_to_result_with(
+        verdict,
+        &deciding.flat_map(|run| run.reasons.clone()).collect::<Vec<_>>(),
+    )
 }
 
-pub(super) fn conclude_with(verdict: Judgement, reasons: &[String]) -> Result<()> {
+pub(super) fn verdict_to_result_with(verdict: VerdictKind, reasons: &[String]) -> Result<()> {
     let why = match reasons {
         [] => "not all repeats were run".to_owned(),
         [first] => first.clone(),
         [first, rest @ ..] => format!("{first}; and {} more", rest.len()),
     };
     match verdict {
-        Judgement::Pass => Ok(()),
-        Judgement::Fail => Err(anyhow!("verification failed: {why}")),
-        Judgement::Unknown => Err(Unknown(format!("verification was inconclusive: {why}")).into()),
+        VerdictKind::Pass => Ok(()),
+        VerdictKind::Fail => Err(anyhow!("verification failed: {why}")),
+        VerdictKind::Unknown => {
+            Err(Inconclusive(format!("verification was inconclusive: {why}")).into())
+        }
     }
 }
 
@@ -120,14 +130,14 @@ fn table(report: &Report) -> Table {
     table.title(format!("{}: {}", report.about, report.verdict));
     for system in &report.systems {
         let SystemReport { checks, unobserved, .. } = system;
-        let count = |field: &str, count| unobserved.show(field, count, |it| it.to_string());
+        let count = |field: &str, count| unobserved.format_count(field, count, |it| it.to_string());
         let gap = |values: &[f64]| match median(values) {
-            Some(middle) => format!("{middle:.0} ms (worst {:.0})", worst(values)),
+            Some(middle) => format!("{middle:.0} ms (worst {:.0})", max_or_zero(values)),
             None => "-".into(),
         };
         table.row([
             system.name.clone(),
-            report.runs.iter().filter(|run| run.is_of(system)).count().to_string(),
+            report.runs.iter().filter(|run| run.ran_on(system)).count().to_string(),
             count("acknowledged", system.acknowledged),
             count("lost", checks.lost),
             count("duplicated", checks.duplicated),

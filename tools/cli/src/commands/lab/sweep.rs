@@ -2,24 +2,24 @@
 
 use anyhow::Result;
 use lab::experiment::{Experiment, Sweep};
-use lab::report::{Point, SweepReport, write_sweep};
+use lab::report::{SweepPoint, SweepReport, write_sweep};
 
-use super::show::{conclude, run};
-use super::{Modes, Run, Source};
+use super::show::{run, verdict_to_result};
+use super::{ExperimentSource, Modes, Run};
 use crate::Usage;
 use crate::commands::up::Interrupts;
 use crate::output::{Output, Table};
 
 impl Run {
-    pub(super) async fn sweep(
+    pub(super) async fn run_sweep(
         &self,
-        source: &Source,
+        source: &ExperimentSource,
         experiment: &Experiment,
         sweep: &Sweep,
         output: &Output,
     ) -> Result<()> {
         let (modes, setting) = (self.mode.unwrap_or(Modes::Both), &sweep.setting);
-        let directory = self.folder(&format!("{}-{}", experiment.name, experiment.seed));
+        let directory = self.output_directory(&format!("{}-{}", experiment.name, experiment.seed));
         let flags = [
             ("load.partitions", self.partitions.is_some()),
             ("repeats", self.repeats.is_some()),
@@ -54,7 +54,7 @@ impl Run {
             // the experiment file defines a sweep (a list of values to try), `--set` does not
             // override it, so use `--sweep`.
             let flag = if experiment.sweep.is_some() { "--sweep" } else { "--set" };
-            let folder = directory.join(Point::directory(index, value));
+            let folder = directory.join(SweepPoint::directory(index, value));
             let mut plan = self.plan(experiment, source, modes, &folder)?;
             plan.invocation.options.extend([flag.to_owned(), format!("{setting}={value}")]);
             plans.push(plan);
@@ -77,12 +77,12 @@ impl Run {
             }
         }
         let page = directory.join("report.html");
-        let report = SweepReport::new(experiment, sweep, reports, page, invocation.line());
+        let report = SweepReport::new(experiment, sweep, reports, page, invocation.command_line());
         write_sweep(&report)?;
         output.show(&report, || table(&report))?;
         output.note(format!("report written to {}", report.report.display()));
         ended?;
-        conclude(report.verdict, report.points.iter().flat_map(|point| &point.runs))
+        verdict_to_result(report.verdict, report.points.iter().flat_map(|point| &point.runs))
     }
 }
 
@@ -96,7 +96,7 @@ fn table(report: &SweepReport) -> Table {
                     plot.metric.name().into(),
                     point.value.clone(),
                     series.name.clone(),
-                    plot.metric.show(series.medians[index]).replace('\u{a0}', " "),
+                    plot.metric.format_value(series.medians[index]).replace('\u{a0}', " "),
                     point.verdict.to_string(),
                 ]);
             }

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::export;
 use crate::AlreadyReported;
-use crate::arguments::Common;
+use crate::arguments::GlobalOptions;
 use crate::commands::voters::Controllers;
 use crate::output::Table;
 
@@ -37,7 +37,7 @@ pub(super) struct Difference {
 }
 
 impl MetadataDiffCommand {
-    pub(super) async fn run(self, common: &Common) -> Result<()> {
+    pub(super) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let (_, before) = export::read(&self.before)?;
         let after = match &self.after {
             Some(path) => export::read(path)?.1,
@@ -54,7 +54,7 @@ impl MetadataDiffCommand {
 pub(super) fn table(differences: &[Difference]) -> Table {
     let mut table = Table::new(["what", "name", "difference"]);
     for it in differences {
-        table.row([it.kind.to_owned(), it.name.clone(), it.words()]);
+        table.row([it.kind.to_owned(), it.name.clone(), it.summary()]);
     }
     table
 }
@@ -75,19 +75,20 @@ fn entities(image: &ClusterImage) -> BTreeMap<(&'static str, String), Value> {
     // Skip the `Lineage` record, which lists the recent controller terms, because it changes at
     // every controller election.
     let records = export::records(image).filter(|record| !matches!(record, Record::Lineage(_)));
-    records.map(|record| (subject(&record), value(&record))).collect()
+    records.map(|record| (entity_key(&record), entity_value(&record))).collect()
 }
 
 impl Difference {
     /// The change that applying `record` makes to the metadata image `before`.
     pub(super) fn of(before: &ClusterImage, record: &Record) -> Self {
-        let (kind, name) = subject(record);
-        let before = known(before, record).map_or(Value::Null, |record| value(&record));
-        Self { kind, name, before, after: value(record) }
+        let (kind, name) = entity_key(record);
+        let before =
+            current_record(before, record).map_or(Value::Null, |record| entity_value(&record));
+        Self { kind, name, before, after: entity_value(record) }
     }
 
     /// A readable summary, such as `leader: 1 -> 2`.
-    fn words(&self) -> String {
+    fn summary(&self) -> String {
         match (&self.before, &self.after) {
             (Value::Null, after) => format!("new: {after}"),
             (_, Value::Null) => "gone".into(),
@@ -107,12 +108,12 @@ impl Difference {
 
 impl std::fmt::Display for Difference {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}\t{}\t{}", self.kind, text::escape(&self.name), self.words())
+        write!(f, "{}\t{}\t{}", self.kind, text::escape(&self.name), self.summary())
     }
 }
 
 /// The kind and name of the entity, such as a topic, that a metadata record describes.
-fn subject(record: &Record) -> (&'static str, String) {
+fn entity_key(record: &Record) -> (&'static str, String) {
     match record {
         Record::Cluster(_) => ("cluster", String::new()),
         Record::Broker(it) => ("broker", it.id.to_string()),
@@ -140,7 +141,7 @@ fn subject(record: &Record) -> (&'static str, String) {
 
 /// The JSON value that `record` gives its entity (such as a topic), or `null` if the record removes
 /// the entity.
-fn value(record: &Record) -> Value {
+fn entity_value(record: &Record) -> Value {
     match record {
         Record::BrokerRemoved(_)
         | Record::ControllerRemoved(_)
@@ -171,7 +172,7 @@ fn value(record: &Record) -> Value {
 }
 
 /// Looks up the current record in `image` for the entity (such as a topic) that `record` changes.
-fn known(image: &ClusterImage, record: &Record) -> Option<Record> {
+fn current_record(image: &ClusterImage, record: &Record) -> Option<Record> {
     let broker = |id| Some(Record::Broker((**image.brokers.get(id)?).clone()));
     let controller = |id| Some(Record::Controller((**image.controllers.get(id)?).clone()));
     let topic = |name| Some(Record::Topic((**image.topics.get(name)?).clone()));

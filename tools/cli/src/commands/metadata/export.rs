@@ -13,7 +13,7 @@ use metadata::{ClusterImage, ControllerEpoch, Position, Record};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::arguments::Common;
+use crate::arguments::GlobalOptions;
 use crate::commands::voters::Controllers;
 use crate::output::print_exact;
 use client::words::plural;
@@ -54,7 +54,7 @@ impl Header {
 }
 
 impl MetadataExportCommand {
-    pub(super) async fn run(self, common: &Common) -> Result<()> {
+    pub(super) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let controllers = Controllers::with_active(common).await?;
         let known = super::fetch(&controllers).await?;
         let epoch = known.epoch.unwrap_or_default();
@@ -72,9 +72,9 @@ impl MetadataExportCommand {
         written.with_context(|| format!("write {}", path.display()))?;
         let (file, topics) = (path.display().to_string(), known.image.topics.len());
         let document = json!({ "file": file, "hash": header.hash, "topics": topics });
-        Ok(common
-            .output()
-            .say(&document, || format!("exported {} to {file}", plural(topics, "topic")))?)
+        Ok(common.output().show_message(&document, || {
+            format!("exported {} to {file}", plural(topics, "topic"))
+        })?)
     }
 }
 
@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_partition_has_the_field_states_only_if_it_has_any() {
+    fn the_states_field_is_omitted_when_empty() {
         let plain = partition("orders", 0, &[1, 2, 3, 4]);
         let with_states = Partition { states: states(), ..plain.clone() };
         for (partition, offline) in [(plain, None), (with_states, Some(json!([4])))] {

@@ -13,7 +13,7 @@ use security::{AclFilter, Permission, ScramMechanism};
 use serde_json::json;
 
 use super::export;
-use crate::arguments::Common;
+use crate::arguments::GlobalOptions;
 use crate::commands::topics::wait_until_visible;
 use crate::commands::voters::{Controllers, submit};
 use client::words::plural;
@@ -31,7 +31,7 @@ pub(crate) struct MetadataImportCommand {
 }
 
 impl MetadataImportCommand {
-    pub(super) async fn run(self, common: &Common) -> Result<()> {
+    pub(super) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let (header, export) = export::read(&self.file)?;
         let controllers = Controllers::with_active(common).await?;
         let here = super::fetch(&controllers).await?.image;
@@ -63,9 +63,11 @@ impl MetadataImportCommand {
             );
         }
         let mut client = controllers.connect_to_active().await?;
-        let topics = self.topics(&export, &here);
-        let (created, configured) = (topics.len(), configurations(&export));
-        for (name, command) in access(&export, &here).iter().chain(&configured).chain(&topics) {
+        let topics = self.topic_commands(&export, &here);
+        let (created, configured) = (topics.len(), config_commands(&export));
+        for (name, command) in
+            security_commands(&export, &here).iter().chain(&configured).chain(&topics)
+        {
             submit(&mut client, &controllers.cluster_id, "janus metadata import", command)
                 .await
                 .with_context(|| format!("{name}; run the command again to resume"))?;
@@ -75,7 +77,7 @@ impl MetadataImportCommand {
             wait_until_visible(&mut common.client().await?, last).await?;
         }
         let document = json!({ "from": header.cluster_id, "topics": created, "configurations": configured.len() });
-        Ok(common.output().say(&document, || {
+        Ok(common.output().show_message(&document, || {
             let topics = plural(created, "topic");
             format!("created {topics} of cluster {}, without records", header.cluster_id)
         })?)
@@ -87,7 +89,7 @@ impl MetadataImportCommand {
         missing.filter(|_| !self.place_anew).collect()
     }
 
-    fn topics(&self, export: &ClusterImage, here: &ClusterImage) -> Vec<(String, Command)> {
+    fn topic_commands(&self, export: &ClusterImage, here: &ClusterImage) -> Vec<(String, Command)> {
         let new = export.topics.values().filter(|it| !here.topics.contains_key(&it.name));
         let create = new.map(|topic| {
             let replicas = export.partitions_of(&topic.name).map(|it| it.replicas.to_vec());
@@ -111,7 +113,7 @@ impl MetadataImportCommand {
 
 /// Builds the controller commands that import dynamic configs. Topic configs are excluded, because
 /// they are set when each topic is created.
-fn configurations(export: &ClusterImage) -> Vec<(String, Command)> {
+fn config_commands(export: &ClusterImage) -> Vec<(String, Command)> {
     let others = export.configs.iter().filter(|(it, _)| !matches!(it, ConfigResource::Topic(_)));
     let alter = others.map(|(resource, values)| {
         let set =
@@ -129,7 +131,7 @@ fn configurations(export: &ClusterImage) -> Vec<(String, Command)> {
 
 /// Builds the controller commands that import ACLs (DENY first), users and quotas. Existing users
 /// keep their passwords, so that the import cannot lock the administrator out.
-fn access(export: &ClusterImage, here: &ClusterImage) -> Vec<(String, Command)> {
+fn security_commands(export: &ClusterImage, here: &ClusterImage) -> Vec<(String, Command)> {
     const ACLS_PER_COMMAND: usize = 32;
     let mut acls = export.acls.find(&AclFilter::default());
     acls.sort_by_key(|it| it.entry.permission != Permission::Deny);
@@ -181,8 +183,10 @@ mod tests {
     #[test]
     fn an_existing_user_does_not_gain_an_exported_password() {
         let export = with_admin(b"old", &ScramMechanism::ALL);
-        assert!(access(&export, &with_admin(b"new", &[ScramMechanism::Sha512])).is_empty());
+        assert!(
+            security_commands(&export, &with_admin(b"new", &[ScramMechanism::Sha512])).is_empty()
+        );
         let interrupted = with_admin(b"old", &[ScramMechanism::Sha256]);
-        assert_eq!(access(&export, &interrupted).len(), 2);
+        assert_eq!(security_commands(&export, &interrupted).len(), 2);
     }
 }

@@ -10,8 +10,8 @@ use anyhow::{Context, Result, anyhow};
 use clap::Subcommand;
 
 use super::voters::Controllers;
-use crate::arguments::Common;
-use cluster::{Known, Updates};
+use crate::arguments::GlobalOptions;
+use cluster::{MetadataStream, ReceivedMetadata};
 
 pub(super) use export::read as read_export;
 
@@ -26,7 +26,7 @@ pub(crate) enum Metadata {
 }
 
 impl Metadata {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         match self {
             Self::Export(command) => command.run(common).await,
             Self::Import(command) => command.run(common).await,
@@ -38,15 +38,18 @@ impl Metadata {
 }
 
 /// Streams metadata updates from the active controller, starting after the offset in `known`.
-async fn follow(controllers: &Controllers, known: Known) -> Result<Updates> {
+async fn stream_updates(
+    controllers: &Controllers,
+    known: ReceivedMetadata,
+) -> Result<MetadataStream> {
     let mut client = controllers.connect_to_active().await?;
-    let opened = Updates::open(&mut client, &controllers.cluster_id, known).await;
+    let opened = MetadataStream::open(&mut client, &controllers.cluster_id, known).await;
     opened.map_err(|status| anyhow!("{}", status.message()))
 }
 
-async fn fetch(controllers: &Controllers) -> Result<Known> {
-    let mut updates = follow(controllers, Known::default()).await?;
+async fn fetch(controllers: &Controllers) -> Result<ReceivedMetadata> {
+    let mut updates = stream_updates(controllers, ReceivedMetadata::default()).await?;
     let told = updates.next().await.map_err(|status| anyhow!("{}", status.message()))?;
     told.context("the active controller changed: run the command again")?;
-    Ok(updates.known().clone())
+    Ok(updates.received().clone())
 }

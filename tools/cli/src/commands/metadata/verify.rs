@@ -13,10 +13,10 @@ use metadata_copy::{ImageCopy, Origin};
 use serde::Serialize;
 
 use super::difference;
-use crate::arguments::Common;
+use crate::arguments::GlobalOptions;
 use crate::commands::voters::Controllers;
 use crate::output::Table;
-use crate::{AlreadyReported, Unknown};
+use crate::{AlreadyReported, Inconclusive};
 
 /// How long to wait for all controllers to have the same metadata. In an idle cluster, they
 /// converge within a heartbeat.
@@ -37,14 +37,14 @@ struct Row {
 }
 
 impl MetadataVerifyCommand {
-    pub(super) async fn run(self, common: &Common) -> Result<()> {
+    pub(super) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let controllers = Controllers::with_active(common).await?;
         let active = controllers
             .active()
             .context("no controller is active, so there is no reference to compare with")?;
         let deadline = Instant::now() + SETTLED_WITHIN;
         let (believed, found) = loop {
-            let (copies, errors) = copies_of(&controllers, true).await;
+            let (copies, errors) = fetch_image_copies(&controllers, true).await;
             let believed =
                 copies.iter().find(|it| it.node == active && it.origin == Origin::Memory);
             let believed = believed.context("the active controller does not respond")?.clone();
@@ -64,7 +64,7 @@ impl MetadataVerifyCommand {
                         .to_owned(),
                     silent => format!("cannot read the store of controllers {silent:?}"),
                 };
-                return Err(Unknown(reason).into());
+                return Err(Inconclusive(reason).into());
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         };
@@ -81,7 +81,7 @@ impl MetadataVerifyCommand {
         if rows.iter().all(|row| row.same) {
             return Ok(());
         }
-        let (copies, errors) = copies_of(&controllers, false).await;
+        let (copies, errors) = fetch_image_copies(&controllers, false).await;
         errors.iter().for_each(|error| common.output().note(error.to_string()));
         let believed = copies.iter().find(|it| it.node == active && it.origin == Origin::Memory);
         let other = rows.iter().find(|row| !row.same).map(|row| row.controller);
@@ -99,11 +99,11 @@ impl MetadataVerifyCommand {
     }
 }
 
-async fn copies_of(
+async fn fetch_image_copies(
     controllers: &Controllers,
     summary: bool,
 ) -> (Vec<ImageCopy>, Vec<recovery::Error>) {
-    let cluster = controllers.cluster();
+    let cluster = controllers.to_recovery_cluster();
     let (mut copies, mut errors) = (Vec::new(), Vec::new());
     for response in
         join_all(cluster.controllers.keys().map(|id| cluster.read_copies(*id, 0, summary))).await

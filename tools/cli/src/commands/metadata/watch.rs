@@ -8,10 +8,10 @@ use clap::Args;
 use serde::Serialize;
 
 use super::difference::Difference;
-use crate::arguments::Common;
+use crate::arguments::GlobalOptions;
 use crate::commands::voters::Controllers;
 use crate::output::{Format, print};
-use cluster::Known;
+use cluster::ReceivedMetadata;
 
 /// The backoff before looking for the next active controller.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -35,19 +35,19 @@ struct Line<'a> {
 }
 
 impl MetadataWatchCommand {
-    pub(super) async fn run(self, common: &Common) -> Result<()> {
+    pub(super) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let controllers = Controllers::with_active(common).await?;
         let (mut known, mut left) = (super::fetch(&controllers).await?, self.max);
         common.output().note("watching; press Ctrl-C to stop");
         loop {
             let updates = match Controllers::with_active(common).await {
-                Ok(controllers) => super::follow(&controllers, known.clone()).await,
+                Ok(controllers) => super::stream_updates(&controllers, known.clone()).await,
                 Err(error) => Err(error),
             };
             if let Ok(mut updates) = updates {
                 while let Ok(Some(records)) = updates.next().await {
                     let mut image = known.image;
-                    known = updates.known().clone();
+                    known = updates.received().clone();
                     for record in &records {
                         let change = Difference::of(&image, record);
                         image.apply(record);
@@ -66,7 +66,7 @@ impl MetadataWatchCommand {
     }
 }
 
-fn show(common: &Common, known: &Known, change: &Difference) -> Result<()> {
+fn show(common: &GlobalOptions, known: &ReceivedMetadata, change: &Difference) -> Result<()> {
     let epoch = known.epoch.unwrap_or_default();
     let (generation, term, offset) = (epoch.generation, epoch.term, known.offset);
     let output = common.output();

@@ -50,7 +50,7 @@ impl Input {
         }
         // Validate the whole file first, so that no record is produced if its last line is invalid.
         let binary = first_binary_line(&file, key_separator, read_as.is_none());
-        let binary = binary.map_err(explain).with_context(context)?;
+        let binary = binary.map_err(add_hint).with_context(context)?;
         file.rewind().with_context(context)?;
         if let Some(line) = binary {
             warn(format!(
@@ -81,14 +81,14 @@ impl Input {
         line.clear();
         match &mut self.source {
             Source::Text(lines) => {
-                let next = lines.next_line().map_err(explain).context("cannot read the input")?;
+                let next = lines.next_line().map_err(add_hint).context("cannot read the input")?;
                 let Some(text) = next else { return Ok(false) };
                 line.extend_from_slice(text.as_bytes());
                 if lines.encoding() == Encoding::Windows1252 && std::mem::take(&mut self.may_warn) {
                     (self.warn)(format!(
                         "line {} is not UTF-8 and is converted from Windows-1252; --read-as bytes \
                          keeps the exact bytes",
-                        lines.number()
+                        lines.line_number()
                     ));
                 }
                 Ok(true)
@@ -103,7 +103,7 @@ impl Input {
                     );
                 }
                 if std::mem::take(&mut self.may_warn)
-                    && let Some(sign) = sign_of_text(line)
+                    && let Some(sign) = detect_text_marker(line)
                 {
                     (self.warn)(format!(
                         "the input has {sign}, but piped input is produced as exact bytes; add \
@@ -135,12 +135,12 @@ fn first_binary_line(
             Err(error) => return Err(error),
         };
         if has_control && matches!(lines.encoding(), Encoding::Utf8 | Encoding::Windows1252) {
-            return Ok(Some(lines.number()));
+            return Ok(Some(lines.line_number()));
         }
     }
 }
 
-fn sign_of_text(first_line: &[u8]) -> Option<&'static str> {
+fn detect_text_marker(first_line: &[u8]) -> Option<&'static str> {
     match first_line {
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Some("a UTF-16 byte order mark"),
         [0xef, 0xbb, 0xbf, ..] => Some("a byte order mark"),
@@ -149,7 +149,7 @@ fn sign_of_text(first_line: &[u8]) -> Option<&'static str> {
     }
 }
 
-fn explain(error: text::Error) -> anyhow::Error {
+fn add_hint(error: text::Error) -> anyhow::Error {
     match error {
         text::Error::Io(_) | text::Error::LineTooLong { .. } => error.into(),
         _ => anyhow!("{error} (--read-as bytes produces the exact bytes)"),
@@ -179,7 +179,7 @@ mod tests {
         Ok((lines.join(&b'|'), warnings.try_iter().collect()))
     }
 
-    fn exact(bytes: &[u8]) -> Vec<u8> {
+    fn joined_lines(bytes: &[u8]) -> Vec<u8> {
         let lines = bytes.strip_suffix(b"\n").unwrap_or(bytes);
         lines.iter().map(|byte| if *byte == b'\n' { b'|' } else { *byte }).collect()
     }
@@ -204,9 +204,9 @@ mod tests {
             assert_eq!(read(&bytes, false, None).unwrap(), decoded);
             assert_eq!(read(&bytes, true, Some(ReadAs::Text)).unwrap(), decoded);
             let unchanged = read(&bytes, false, Some(ReadAs::Bytes)).unwrap();
-            assert_eq!(unchanged, (exact(&bytes), String::new()));
+            assert_eq!(unchanged, (joined_lines(&bytes), String::new()));
             let (piped, warning) = read(&bytes, true, None).unwrap();
-            assert!(piped == exact(&bytes) && warning.contains(cause), "{warning}");
+            assert!(piped == joined_lines(&bytes) && warning.contains(cause), "{warning}");
         }
         assert_eq!(read(b"k\x01a\r\n", false, None).unwrap().0, b"k\x01a");
         let (lines, warning) = read(b"a\n\x80\n\x80", false, None).unwrap();
@@ -216,9 +216,9 @@ mod tests {
     #[test]
     fn binary_input_keeps_every_byte() {
         for bytes in [&b"a\r\n\xff\r\n\0\r"[..], b"a\r\n\x08\x96\r\n"] {
-            assert_eq!(read(bytes, true, None).unwrap().0, exact(bytes));
+            assert_eq!(read(bytes, true, None).unwrap().0, joined_lines(bytes));
             let (lines, warning) = read(bytes, false, None).unwrap();
-            assert!(lines == exact(bytes) && warning.contains("exact bytes"), "{warning}");
+            assert!(lines == joined_lines(bytes) && warning.contains("exact bytes"), "{warning}");
         }
     }
 

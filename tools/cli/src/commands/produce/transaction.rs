@@ -8,7 +8,7 @@ use rdkafka::ClientConfig;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::producer::{Producer, ThreadedProducer};
 
-use super::Deliveries;
+use super::DeliveryContext;
 
 /// How long to wait for an abort. If it fails, the coordinator aborts at the transaction timeout.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -18,7 +18,7 @@ const ABORT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct Transaction {
     id: String,
     timeout: Duration,
-    producer: OnceLock<ThreadedProducer<Deliveries>>,
+    producer: OnceLock<ThreadedProducer<DeliveryContext>>,
 }
 
 impl Transaction {
@@ -35,7 +35,7 @@ impl Transaction {
 
     pub(super) fn begin(
         &self,
-        producer: &ThreadedProducer<Deliveries>,
+        producer: &ThreadedProducer<DeliveryContext>,
         limit: Duration,
     ) -> Result<()> {
         producer.init_transactions(limit).and_then(|()| producer.begin_transaction()).map_err(
@@ -95,7 +95,7 @@ impl Transaction {
 }
 
 /// Whether the coordinator has moved on to a newer epoch of the transactional ID.
-fn is_fenced(producer: &ThreadedProducer<Deliveries>) -> bool {
+fn is_fenced(producer: &ThreadedProducer<DeliveryContext>) -> bool {
     use RDKafkaErrorCode::{Fenced, InvalidProducerEpoch, ProducerFenced};
     matches!(
         producer.client().fatal_error(),

@@ -4,8 +4,8 @@ use anyhow::Result;
 use clap::Args;
 use cluster::Target;
 
-use super::{resolve, say};
-use crate::arguments::Common;
+use super::{print_result, resolve};
+use crate::arguments::GlobalOptions;
 
 /// Kill a server immediately (SIGKILL)
 #[derive(Debug, Args)]
@@ -17,13 +17,13 @@ pub(crate) struct Kill {
 }
 
 impl Kill {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let (cluster, ids) = resolve(common, &self.target).await?;
         // Kill concurrently, so that the servers fail at the same time.
         let kills = ids.iter().map(|id| cluster.kill(*id));
         let kills = futures::future::join_all(kills).await;
         kills.into_iter().collect::<Result<Vec<()>>>()?;
-        say(&common.output(), "killed", &ids)
+        print_result(&common.output(), "killed", &ids)
     }
 }
 
@@ -36,12 +36,12 @@ pub(crate) struct Pause {
 }
 
 impl Pause {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let (cluster, ids) = resolve(common, &self.target).await?;
         for id in &ids {
             cluster.pause(*id).await?;
         }
-        say(&common.output(), "paused", &ids)
+        print_result(&common.output(), "paused", &ids)
     }
 }
 
@@ -54,11 +54,11 @@ pub(crate) struct Resume {
 }
 
 impl Resume {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let (cluster, ids) = resolve(common, &self.target).await?;
         for id in &ids {
             cluster.resume(*id).await?;
         }
-        say(&common.output(), "resumed", &ids)
+        print_result(&common.output(), "resumed", &ids)
     }
 }

@@ -10,7 +10,7 @@ use cluster::Target;
 
 use super::resolve;
 use crate::Usage;
-use crate::arguments::Common;
+use crate::arguments::GlobalOptions;
 use crate::output::print_exact;
 
 /// The polling interval when following a log.
@@ -28,14 +28,14 @@ pub(crate) struct Logs {
 }
 
 impl Logs {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let (cluster, ids) = resolve(common, &self.target).await?;
         let [id] = ids[..] else {
             return Err(
                 Usage::new("specify a single server, for example `janus logs broker 1`").into()
             );
         };
-        let path = id.log(cluster.data());
+        let path = id.log_path(cluster.data_directory());
         let context = || format!("cannot read {}", path.display());
         let mut log = File::open(&path).with_context(context)?;
         let mut bytes = Vec::new();

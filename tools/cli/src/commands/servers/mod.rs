@@ -8,7 +8,7 @@ use anyhow::Result;
 use cluster::{LocalCluster, ServerId, Target};
 use serde_json::json;
 
-use crate::arguments::Common;
+use crate::arguments::GlobalOptions;
 use crate::output::Output;
 
 pub(crate) use kill_and_pause::{Kill, Pause, Resume};
@@ -16,7 +16,7 @@ pub(crate) use logs::Logs;
 pub(crate) use start_and_stop::{Restart, Start, Stop};
 
 /// Resolves `target` to the servers to signal. The target `all` selects only running servers.
-async fn resolve(common: &Common, target: &Target) -> Result<(LocalCluster, Vec<ServerId>)> {
+async fn resolve(common: &GlobalOptions, target: &Target) -> Result<(LocalCluster, Vec<ServerId>)> {
     let cluster = common.cluster_to_change()?;
     let mut ids = cluster.resolve(target).await?;
     if *target == Target::All {
@@ -28,9 +28,9 @@ async fn resolve(common: &Common, target: &Target) -> Result<(LocalCluster, Vec<
     Ok((cluster, ids))
 }
 
-fn say(output: &Output, done: &str, ids: &[ServerId]) -> Result<()> {
+fn print_result(output: &Output, done: &str, ids: &[ServerId]) -> Result<()> {
     let document = json!({ "action": done, "servers": ids });
-    Ok(output.say(&document, || {
+    Ok(output.show_message(&document, || {
         let names: Vec<String> = ids.iter().map(ToString::to_string).collect();
         let names = if names.is_empty() { "nothing".to_owned() } else { names.join(", ") };
         format!("{done} {names}")

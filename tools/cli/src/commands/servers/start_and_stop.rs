@@ -4,8 +4,8 @@ use anyhow::Result;
 use clap::Args;
 use cluster::{ServerId, Target};
 
-use super::{resolve, say};
-use crate::arguments::Common;
+use super::{print_result, resolve};
+use crate::arguments::GlobalOptions;
 
 /// Start a stopped server with its existing data and wait until it is ready
 #[derive(Debug, Args)]
@@ -19,7 +19,7 @@ pub(crate) struct Start {
 }
 
 impl Start {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let output = common.output();
         let cluster = common.cluster_to_start()?;
         let ids = cluster.resolve(&self.target).await?;
@@ -36,7 +36,7 @@ impl Start {
             progress.finish_and_clear();
             advice.iter().for_each(|line| output.note(line));
         }
-        say(&output, "started", &started)
+        print_result(&output, "started", &started)
     }
 }
 
@@ -49,7 +49,7 @@ pub(crate) struct Stop {
 }
 
 impl Stop {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let output = common.output();
         let (cluster, ids) = resolve(common, &self.target).await?;
         // Stop the servers in the reverse of their startup order, because a broker's controlled
@@ -59,7 +59,7 @@ impl Stop {
                 output.note(format!("{id} did not stop in time and was killed"));
             }
         }
-        say(&output, "stopped", &ids)
+        print_result(&output, "stopped", &ids)
     }
 }
 
@@ -72,7 +72,7 @@ pub(crate) struct Restart {
 }
 
 impl Restart {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let output = common.output();
         let cluster = common.cluster_to_start()?;
         let ids = cluster.resolve(&self.target).await?;
@@ -91,6 +91,6 @@ impl Restart {
             }
         }
         progress.finish_and_clear();
-        say(&output, "restarted", &ids)
+        print_result(&output, "restarted", &ids)
     }
 }

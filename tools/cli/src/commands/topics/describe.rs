@@ -10,7 +10,7 @@ use kafka::messages::metadata::MetadataResponseTopic;
 use serde::Serialize;
 use serde_json::json;
 
-use crate::arguments::Common;
+use crate::arguments::GlobalOptions;
 use crate::output::Table;
 use client::{Resource, check};
 
@@ -92,7 +92,7 @@ impl State {
 }
 
 impl List {
-    pub(super) async fn run(self, common: &Common) -> Result<()> {
+    pub(super) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let metadata = common.client().await?.metadata(None).await?;
         let shown = metadata.topics.iter().filter(|topic| self.internal || !topic.is_internal);
         let mut topics: Vec<_> = shown.map(describe).collect();
@@ -126,7 +126,7 @@ impl List {
 }
 
 impl Describe {
-    pub(super) async fn run(self, common: &Common) -> Result<()> {
+    pub(super) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let mut client = common.client().await?;
         let names = self.name.map(|name| vec![name]);
         let metadata = client.metadata(names.as_deref()).await?;

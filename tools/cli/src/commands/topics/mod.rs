@@ -8,7 +8,7 @@ use kafka::messages::metadata::MetadataResponseTopic;
 use serde_json::json;
 
 use crate::Usage;
-use crate::arguments::{Common, key_value};
+use crate::arguments::{GlobalOptions, parse_key_value};
 use client::{Change, Client, NewTopic, Resource};
 
 mod describe;
@@ -49,7 +49,7 @@ pub(crate) struct Create {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
     /// Topic configuration override (repeatable)
-    #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_key_value)]
     config: Vec<(String, String)>,
     /// Succeed if the topic already exists
     #[arg(long)]
@@ -67,7 +67,7 @@ pub(crate) struct Alter {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
     /// Topic configuration override (repeatable)
-    #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_key_value)]
     config: Vec<(String, String)>,
     /// Configuration key to reset to its default (repeatable)
     #[arg(long, value_name = "KEY")]
@@ -87,7 +87,7 @@ pub(crate) struct Delete {
 }
 
 impl Topics {
-    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+    pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         match self {
             Self::Create(it) => it.run(common).await,
             Self::List(it) => it.run(common).await,
@@ -101,7 +101,7 @@ impl Topics {
 }
 
 impl Create {
-    async fn run(self, common: &Common) -> Result<()> {
+    async fn run(self, common: &GlobalOptions) -> Result<()> {
         let output = common.output();
         let new = NewTopic {
             name: self.name.clone(),
@@ -119,7 +119,7 @@ impl Create {
             "replication_factor": topic.partitions.first().map(|it| it.replica_nodes.len()),
             "created": created,
         });
-        Ok(output.say(&document, || match created {
+        Ok(output.show_message(&document, || match created {
             true => format!("created topic {}", self.name),
             false => format!("topic {} exists", self.name),
         })?)
@@ -154,7 +154,7 @@ pub(super) async fn wait_until_visible(
 }
 
 impl Alter {
-    async fn run(self, common: &Common) -> Result<()> {
+    async fn run(self, common: &GlobalOptions) -> Result<()> {
         let set = self.config.iter().map(|(key, value)| Change::Set(key.clone(), value.clone()));
         let unset = self.delete_config.iter().cloned().map(Change::Unset);
         let changes: Vec<Change> = set.chain(unset).collect();
@@ -171,23 +171,25 @@ impl Alter {
             client.wait_for_propagation(std::slice::from_ref(&self.name)).await;
         }
         let document = json!({ "name": self.name, "altered": true });
-        Ok(common.output().say(&document, || format!("altered topic {}", self.name))?)
+        Ok(common.output().show_message(&document, || format!("altered topic {}", self.name))?)
     }
 }
 
 impl Delete {
-    async fn run(self, common: &Common) -> Result<()> {
+    async fn run(self, common: &GlobalOptions) -> Result<()> {
         if self.names.iter().any(|name| name == metadata::TRANSACTION_STATE_TOPIC) {
             common.output().note(
                 "warning: deleting __transaction_state leaves open transactions hanging, which stops \
                  read_committed consumers; find them with `janus transactions list --hanging`",
             );
         }
-        common.agree_to_delete(&self.names.join(", "), self.yes)?;
+        common.confirm_deletion(&self.names.join(", "), self.yes)?;
         let mut client = common.client().await?;
         client.delete_topics(&self.names).await?;
         client.wait_for_propagation(&self.names).await;
         let document = json!({ "deleted": self.names });
-        Ok(common.output().say(&document, || format!("deleted {}", self.names.join(", ")))?)
+        Ok(common
+            .output()
+            .show_message(&document, || format!("deleted {}", self.names.join(", ")))?)
     }
 }

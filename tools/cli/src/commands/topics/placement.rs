@@ -8,13 +8,13 @@ use clap::Args;
 use serde_json::json;
 
 use crate::Usage;
-use crate::arguments::Common;
+use crate::arguments::GlobalOptions;
 use crate::commands::reassigning::{
-    Throttle, inspect, line, plan_json, show_progress, warn_of_lost_racks,
+    Throttle, format_placement, inspect_brokers, plan_json, show_progress, warn_of_lost_racks,
 };
 use client::placement::{self, Placement};
 use client::words::{bytes, plural};
-use client::{Client, Elections, Layout};
+use client::{Client, ElectionResults, ReplicaLayout};
 
 /// Reassign partitions to other brokers and wait for completion
 #[derive(Debug, Args)]
@@ -81,7 +81,7 @@ impl Selection {
 }
 
 impl Move {
-    pub(super) async fn run(self, common: &Common) -> Result<()> {
+    pub(super) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let output = common.output();
         let mut client = common.client().await?;
         let topics = self.what.as_ref().map(|it| vec![it.topic.clone()]);
@@ -111,7 +111,7 @@ impl Move {
                 self.to.len()
             ));
         }
-        inspect(&output, &mut client, &mut layout).await;
+        inspect_brokers(&output, &mut client, &mut layout).await;
         let mut moves = match self.balance {
             true => placement::balance(&layout.partitions, &layout.brokers, &layout.sizes),
             false => placement::place(&layout.partitions, &self.to),
@@ -140,9 +140,13 @@ impl Move {
         }
         let total: u64 = moves.iter().map(|it| layout.bytes_to_copy(it)).sum();
         let document = json!({ "moved": plan_json(&moves), "bytes": total, "done": !self.dry_run });
-        output.say(&document, || {
+        output.show_message(&document, || {
             let moved = if self.dry_run { "would move" } else { "moved" };
-            let shown = if self.dry_run { moves.iter().map(line).collect() } else { String::new() };
+            let shown = if self.dry_run {
+                moves.iter().map(format_placement).collect()
+            } else {
+                String::new()
+            };
             format!("{moved} {}{shown}", plural(moves.len(), "partition"))
         })?;
         if self.dry_run && total > 0 {
@@ -151,7 +155,12 @@ impl Move {
         Ok(())
     }
 
-    async fn cancel(&self, common: &Common, client: &mut Client, layout: &Layout) -> Result<()> {
+    async fn cancel(
+        &self,
+        common: &GlobalOptions,
+        client: &mut Client,
+        layout: &ReplicaLayout,
+    ) -> Result<()> {
         let moves: Vec<&Placement> = in_progress(layout).collect();
         if !self.dry_run {
             client.cancel_moves(&Vec::from_iter(moves.iter().map(|it| it.name()))).await?;
@@ -159,9 +168,9 @@ impl Move {
         let document =
             moves.iter().map(|it| json!({ "topic": it.topic, "partition": it.partition }));
         let document = json!({ "cancelled": document.collect::<Vec<_>>(), "done": !self.dry_run });
-        Ok(common.output().say(&document, || {
+        Ok(common.output().show_message(&document, || {
             let cancelled = if self.dry_run { "would cancel" } else { "cancelled" };
-            let lines: String = moves.iter().copied().map(line).collect();
+            let lines: String = moves.iter().copied().map(format_placement).collect();
             format!("{cancelled} {}{lines}", plural(moves.len(), "reassignment"))
         })?)
     }
@@ -169,7 +178,7 @@ impl Move {
 
 /// Rejects duplicate or cordoned target brokers up front. The controller validates each partition
 /// separately, so it would apply part of an invalid plan.
-fn check_targets(layout: &Layout, moves: &[Placement]) -> Result<()> {
+fn check_targets(layout: &ReplicaLayout, moves: &[Placement]) -> Result<()> {
     for planned in moves {
         if BTreeSet::from_iter(&planned.replicas).len() < planned.replicas.len() {
             bail!("--to names a broker more than once");
@@ -188,18 +197,18 @@ fn check_targets(layout: &Layout, moves: &[Placement]) -> Result<()> {
     Ok(())
 }
 
-fn in_progress(layout: &Layout) -> impl Iterator<Item = &Placement> {
+fn in_progress(layout: &ReplicaLayout) -> impl Iterator<Item = &Placement> {
     layout.partitions.iter().filter(|it| layout.leaving.contains_key(&it.name()))
 }
 
 impl Elect {
-    pub(super) async fn run(self, common: &Common) -> Result<()> {
+    pub(super) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let topics = self.topic.map(|topic| vec![topic]);
         let mut client = common.client().await?;
-        let Elections { elected, refused } =
+        let ElectionResults { elected, refused } =
             client.elect_preferred_leaders(topics.as_deref()).await?;
         let document = json!({ "elected": elected, "refused": refused });
-        common.output().say(&document, || {
+        common.output().show_message(&document, || {
             format!("{} moved to the preferred leader", plural(elected, "partition"))
         })?;
         match refused.first() {

@@ -15,9 +15,8 @@ use crate::event::{Entry, Event, Expectations, FindingKind, History, Log, Partit
 
 pub use verdict::{Cause, Finding, Latency, Verdict};
 
-/// The application's recorded events, indexed for the per-partition checks.
 #[derive(Default)]
-struct Evidence<'a> {
+struct IndexedHistory<'a> {
     expected: Expectations,
     partitions: BTreeMap<&'a Partition, PartitionEvents<'a>>,
     client_ids: BTreeMap<u64, &'a str>,
@@ -38,7 +37,7 @@ struct PartitionEvents<'a> {
 
 pub fn check(history: &History) -> Verdict {
     let mut verdict = Verdict::default();
-    let evidence = index(history, &mut verdict);
+    let evidence = index_history(history, &mut verdict);
     let (mut write_waits, mut deliveries) = (Vec::new(), BTreeMap::new());
     let is_complete = verdict.incomplete.is_empty();
     let mut unread = None;
@@ -80,11 +79,12 @@ pub fn check(history: &History) -> Verdict {
     verdict
 }
 
-fn index<'a>(history: &'a History, verdict: &mut Verdict) -> Evidence<'a> {
-    let mut evidence = Evidence { expected: history.expectations.clone(), ..Evidence::default() };
+fn index_history<'a>(history: &'a History, verdict: &mut Verdict) -> IndexedHistory<'a> {
+    let mut evidence =
+        IndexedHistory { expected: history.expectations.clone(), ..IndexedHistory::default() };
     for entry in &history.entries {
         match &entry.event {
-            Event::Produce(crate::event::Produce { partition, .. })
+            Event::Produce(crate::event::ProducedBatch { partition, .. })
             | Event::Fetch { partition, .. }
             | Event::LatestOffset { partition, .. }
             | Event::Commit { partition, .. }
@@ -117,9 +117,9 @@ fn index<'a>(history: &'a History, verdict: &mut Verdict) -> Evidence<'a> {
     evidence
 }
 
-impl Evidence<'_> {
+impl IndexedHistory<'_> {
     /// The length of the part of `from_us..to_us` that follows the first fault.
-    fn wait_us(&self, from_us: u64, to_us: u64) -> Option<u64> {
+    fn wait_after_fault_us(&self, from_us: u64, to_us: u64) -> Option<u64> {
         to_us.checked_sub(from_us.max(self.first_fault_us?))
     }
 

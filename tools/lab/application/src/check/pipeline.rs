@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::reads::Delivery;
-use super::{Cause, Evidence, FindingKind, Verdict};
-use crate::event::{Digest, Event, Partition, State};
+use super::{Cause, FindingKind, IndexedHistory, Verdict};
+use crate::event::{Digest, Event, Partition, TransactionState};
 
 pub(super) fn check(
-    evidence: &Evidence<'_>,
+    evidence: &IndexedHistory<'_>,
     deliveries: &BTreeMap<&Partition, Vec<Delivery>>,
     has_finished: bool,
     verdict: &mut Verdict,
@@ -23,13 +23,15 @@ pub(super) fn check(
                 .push(format!("{partition} has deleted records, so the output cannot be checked"));
         }
         log.committed().for_each(|it| *outputs.entry(it.key).or_default() += 1);
-        open.extend(log.records.iter().filter(|it| it.state == State::Open).map(|it| it.key));
+        open.extend(
+            log.records.iter().filter(|it| it.state == TransactionState::Open).map(|it| it.key),
+        );
         for entry in &events.entries {
             let Event::Produce(batch) = &entry.event else { continue };
             is_transactional |= batch.transactional;
             let offsets =
                 batch.offset.into_iter().flat_map(|it| it..i64::MAX).take(batch.records.len());
-            for stored in offsets.filter_map(|it| log.at(it)) {
+            for stored in offsets.filter_map(|it| log.record_at(it)) {
                 first_sent_us.entry(stored.key).or_insert(batch.sent_us);
             }
         }

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use super::{Cause, Evidence, FindingKind, Verdict};
-use crate::event::{Entry, Event, Log, State};
+use super::{Cause, FindingKind, IndexedHistory, Verdict};
+use crate::event::{Entry, Event, Log, TransactionState};
 
 /// Whether, when and how often the application under test received one record of the log.
 #[derive(Clone, Copy, Default)]
@@ -20,7 +20,7 @@ pub(super) struct Delivery {
 /// Checks the application's reads of one partition. Returns, for each record in `log`, whether and
 /// how often the application received it.
 pub(super) fn check(
-    evidence: &Evidence<'_>,
+    evidence: &IndexedHistory<'_>,
     entries: &[&Entry],
     log: &Log,
     verdict: &mut Verdict,
@@ -29,7 +29,7 @@ pub(super) fn check(
     let (mut starts, mut latest) = (BTreeSet::new(), BTreeSet::new());
     for &&Entry { at_us, ref event } in entries {
         let mut acknowledge = |offset: i64, count: usize| {
-            let range = indexes(log, offset, offset.saturating_add(count as i64));
+            let range = record_index_range(log, offset, offset.saturating_add(count as i64));
             deliveries[range].iter_mut().for_each(|it| it.acknowledged_us = Some(at_us));
         };
         match event {
@@ -41,7 +41,7 @@ pub(super) fn check(
             Event::Commit { offset, .. } => drop(starts.insert(*offset)),
             Event::Fetch { from, to, read_committed, .. } => {
                 starts.insert(*from);
-                for delivery in &mut deliveries[indexes(log, *from, *to)] {
+                for delivery in &mut deliveries[record_index_range(log, *from, *to)] {
                     delivery.count += 1;
                     delivery.first_us.get_or_insert(at_us);
                     delivery.is_uncommitted |= !read_committed;
@@ -63,8 +63,8 @@ pub(super) fn check(
     for (stored, delivery) in log.records.iter().zip(&mut deliveries) {
         let (offset, acknowledged_us) = (stored.offset, delivery.acknowledged_us);
         let measure = |until_us: u64, verdict: &mut Verdict| {
-            let wait_us =
-                acknowledged_us.and_then(|it| evidence.wait_us(it.min(until_us), until_us));
+            let wait_us = acknowledged_us
+                .and_then(|it| evidence.wait_after_fault_us(it.min(until_us), until_us));
             let Some(wait_ms) = wait_us.map(|it| it as f64 / 1000.0) else { return };
             verdict.read_gap_ms = Some(wait_ms.max(verdict.read_gap_ms.unwrap_or(0.0)));
             if let Some(limit) = evidence.expected.read_gap_ms.filter(|it| wait_ms > f64::from(*it))
@@ -75,12 +75,12 @@ pub(super) fn check(
             }
         };
         match (stored.state, delivery.first_us) {
-            (State::Aborted, _) if delivery.is_uncommitted => {
+            (TransactionState::Aborted, _) if delivery.is_uncommitted => {
                 let example =
                     || format!("{partition}: offset {offset} belongs to an aborted transaction");
                 verdict.add(FindingKind::AbortedRead, Some(Cause::ReadUncommitted), example);
             }
-            (State::Committed, None) => {
+            (TransactionState::Committed, None) => {
                 let Some(next) = starts.range(offset.saturating_add(1)..).next() else {
                     if let Some(stop_us) = evidence.last_stop_us.filter(|_| is_followed) {
                         measure(stop_us, verdict);
@@ -93,7 +93,7 @@ pub(super) fn check(
                     format!("{partition}: offsets {offset} to {} were never fetched", next - 1)
                 });
             }
-            (State::Committed, Some(at_us)) => {
+            (TransactionState::Committed, Some(at_us)) => {
                 verdict.consumed += 1;
                 measure(at_us, verdict);
             }
@@ -104,7 +104,7 @@ pub(super) fn check(
 }
 
 /// The index range in `log.records` of the offsets `from..to`.
-fn indexes(log: &Log, from: i64, to: i64) -> Range<usize> {
+fn record_index_range(log: &Log, from: i64, to: i64) -> Range<usize> {
     let index = |offset| log.records.partition_point(|it| it.offset < offset);
     index(from)..index(to.max(from))
 }

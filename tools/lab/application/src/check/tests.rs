@@ -1,12 +1,12 @@
 //! Tests of the application checker: each simulated client bug must be reported as exactly the
 //! expected anomaly and cause.
 
-use history::Judgement;
+use history::VerdictKind;
 
 use super::Cause::*;
 use super::FindingKind::*;
 use super::*;
-use crate::event::{Digest, Produce, State, Stored};
+use crate::event::{Digest, ProducedBatch, StoredRecord, TransactionState};
 
 const SECOND: u64 = 1_000_000;
 
@@ -14,10 +14,10 @@ fn partition(topic: &str) -> Partition {
     Partition(topic.into(), 0)
 }
 
-/// A builder for a test's sequence of application events, which are spaced one second apart.
-struct Run(History);
+/// Events are spaced one second apart.
+struct HistoryBuilder(History);
 
-impl Run {
+impl HistoryBuilder {
     fn new() -> Self {
         Self(History::default()).then(Event::Fault { what: "killed broker 1".into() })
     }
@@ -39,17 +39,17 @@ impl Run {
         self,
         digests: &[Digest],
         offset: Option<i64>,
-        change: impl Fn(&mut Produce),
+        change: impl Fn(&mut ProducedBatch),
     ) -> Self {
         let records = digests.iter().map(|it| (*it, -1)).collect();
         let sent_us = self.now() - 1;
-        let mut batch = Produce {
+        let mut batch = ProducedBatch {
             sent_us,
             partition: partition("out"),
             acks: -1,
             records,
             offset,
-            ..Produce::default()
+            ..ProducedBatch::default()
         };
         change(&mut batch);
         self.then(Event::Produce(batch))
@@ -73,8 +73,12 @@ impl Run {
     }
 
     fn log_with(self, topic: &str, digests: &[Digest], change: impl Fn(&mut Log)) -> Self {
-        let stored =
-            |(offset, &digest)| Stored { offset, digest, key: digest, state: State::Committed };
+        let stored = |(offset, &digest)| StoredRecord {
+            offset,
+            digest,
+            key: digest,
+            state: TransactionState::Committed,
+        };
         let records = (0..).zip(digests).map(stored).collect();
         let mut log = Log {
             partition: partition(topic),
@@ -100,48 +104,58 @@ impl Run {
     }
 
     #[track_caller]
-    fn finds(self, kind: FindingKind, count: u64, cause: Option<Cause>) {
+    fn assert_finding(self, kind: FindingKind, count: u64, cause: Option<Cause>) {
         let verdict = self.verdict();
         let found = Vec::from_iter(verdict.findings.iter().map(|it| (it.kind, it.count, it.cause)));
         assert_eq!(found, [(kind, count, cause)]);
-        assert_eq!((verdict.judgement(), verdict.incomplete), (Judgement::Fail, Vec::new()));
+        assert_eq!((verdict.kind(), verdict.incomplete), (VerdictKind::Fail, Vec::new()));
     }
 
     #[track_caller]
-    fn passes(self) {
+    fn assert_passes(self) {
         let verdict = self.verdict();
-        assert_eq!(verdict.judgement(), Judgement::Pass, "{verdict:?}");
+        assert_eq!(verdict.kind(), VerdictKind::Pass, "{verdict:?}");
     }
 }
 
-fn idempotent(batch: &mut Produce) {
+fn make_idempotent(batch: &mut ProducedBatch) {
     batch.producer = Some((7, 0, 0));
 }
 
-fn pipeline() -> Run {
+fn pipeline_history() -> HistoryBuilder {
     let topics =
         |it: &mut Expectations| (it.input, it.output) = (Some("in".into()), Some("out".into()));
-    Run::new().expecting(topics).log("in", &[1, 2, 3])
+    HistoryBuilder::new().expecting(topics).log("in", &[1, 2, 3])
 }
 
 #[test]
 fn a_retry_that_is_stored_twice_is_a_duplicate() {
-    let run = || Run::new().send(&[1, 2], None).send(&[1, 2], Some(2)).log("out", &[1, 2, 1, 2]);
-    run().finds(Duplicated, 2, Some(NoIdempotence));
-    run().expecting(|it| it.allow = vec![Duplicated]).passes();
-    let run = Run::new().send_with(&[1], None, idempotent).send_with(&[1], Some(1), idempotent);
-    run.log("out", &[1, 1]).finds(Duplicated, 1, None);
+    let run = || {
+        HistoryBuilder::new().send(&[1, 2], None).send(&[1, 2], Some(2)).log("out", &[1, 2, 1, 2])
+    };
+    run().assert_finding(Duplicated, 2, Some(NoIdempotence));
+    run().expecting(|it| it.allow = vec![Duplicated]).assert_passes();
+    let run = HistoryBuilder::new().send_with(&[1], None, make_idempotent).send_with(
+        &[1],
+        Some(1),
+        make_idempotent,
+    );
+    run.log("out", &[1, 1]).assert_finding(Duplicated, 1, None);
 }
 
 #[test]
 fn equal_records_and_deduplicated_retries_are_legal() {
-    Run::new().send(&[1, 1], Some(0)).send(&[1], Some(2)).log("out", &[1; 3]).passes();
-    let in_flight = |it: &mut Produce| it.sent_us = 2 * SECOND;
-    let run = Run::new().send(&[1], Some(0)).send_with(&[1], None, in_flight);
-    run.send_with(&[1], None, in_flight).log("out", &[1; 3]).passes();
+    HistoryBuilder::new()
+        .send(&[1, 1], Some(0))
+        .send(&[1], Some(2))
+        .log("out", &[1; 3])
+        .assert_passes();
+    let in_flight = |it: &mut ProducedBatch| it.sent_us = 2 * SECOND;
+    let run = HistoryBuilder::new().send(&[1], Some(0)).send_with(&[1], None, in_flight);
+    run.send_with(&[1], None, in_flight).log("out", &[1; 3]).assert_passes();
     for first in [None, Some(0)] {
-        let run = Run::new().send_with(&[1], first, idempotent);
-        run.send_with(&[1], Some(0), idempotent).log("out", &[1]).passes();
+        let run = HistoryBuilder::new().send_with(&[1], first, make_idempotent);
+        run.send_with(&[1], Some(0), make_idempotent).log("out", &[1]).assert_passes();
     }
 }
 
@@ -150,93 +164,108 @@ fn a_loss_is_blamed_on_acks_only_if_they_were_weak() {
     for (acks, offset, cause) in
         [(1, Some(0), Some(WeakAcks)), (0, None, Some(WeakAcks)), (-1, Some(0), None)]
     {
-        let run = Run::new().send_with(&[1, 2], offset, |it| it.acks = acks);
-        run.send(&[3], Some(0)).log("out", &[3]).finds(Lost, 2, cause);
+        let run = HistoryBuilder::new().send_with(&[1, 2], offset, |it| it.acks = acks);
+        run.send(&[3], Some(0)).log("out", &[3]).assert_finding(Lost, 2, cause);
     }
-    Run::new().send(&[1], Some(0)).send(&[1], Some(0)).log("out", &[1]).finds(Lost, 1, None);
+    HistoryBuilder::new()
+        .send(&[1], Some(0))
+        .send(&[1], Some(0))
+        .log("out", &[1])
+        .assert_finding(Lost, 1, None);
 }
 
 #[test]
 fn retention_and_compaction_lose_nothing() {
     let without_first = |start, compacted| {
-        Run::new().send(&[1, 2], Some(0)).log_with("out", &[1, 2], |log| {
+        HistoryBuilder::new().send(&[1, 2], Some(0)).log_with("out", &[1, 2], |log| {
             (log.start, log.compacted) = (start, compacted);
             log.records.remove(0);
         })
     };
-    without_first(1, false).passes();
-    without_first(0, true).passes();
-    without_first(0, false).finds(Lost, 1, None);
+    without_first(1, false).assert_passes();
+    without_first(0, true).assert_passes();
+    without_first(0, false).assert_finding(Lost, 1, None);
 }
 
 #[test]
 fn an_aborted_record_must_be_neither_committed_nor_consumed() {
     let run = |committed| {
-        Run::new()
-            .send_with(&[1], Some(0), idempotent)
+        HistoryBuilder::new()
+            .send_with(&[1], Some(0), make_idempotent)
             .then(Event::EndTransaction { producer_id: 7, producer_epoch: 0, committed })
-            .log_with("out", &[1], |log| log.records[0].state = State::Aborted)
+            .log_with("out", &[1], |log| log.records[0].state = TransactionState::Aborted)
     };
-    run(false).passes();
-    run(true).finds(Lost, 1, None);
-    run(false).fetch("out", 0, 1).finds(AbortedRead, 1, Some(ReadUncommitted));
+    run(false).assert_passes();
+    run(true).assert_finding(Lost, 1, None);
+    run(false).fetch("out", 0, 1).assert_finding(AbortedRead, 1, Some(ReadUncommitted));
 }
 
 #[test]
-fn a_retry_behind_a_later_record_is_reordered() {
-    let run = Run::new().send(&[1], None).send(&[2], Some(0)).send(&[1], Some(1));
-    run.log("out", &[2, 1]).finds(Reordered, 1, Some(NoIdempotence));
+fn a_retry_stored_after_a_later_record_counts_as_reordered() {
+    let run = HistoryBuilder::new().send(&[1], None).send(&[2], Some(0)).send(&[1], Some(1));
+    run.log("out", &[2, 1]).assert_finding(Reordered, 1, Some(NoIdempotence));
 }
 
 #[test]
 fn a_wait_is_blamed_on_the_timeout_only_if_another_broker_was_the_leader() {
     for (broker, cause) in [(2, Some(LongRequestTimeout)), (0, None)] {
-        Run::new()
+        HistoryBuilder::new()
             .expecting(|it| it.write_gap_ms = Some(2000))
             .then(Event::Leader { partition: partition("out"), broker })
             .send_with(&[1], None, |it| it.sent_us = SECOND)
             .send(&[1], Some(0))
             .log("out", &[1])
-            .finds(SlowWrite, 1, cause);
+            .assert_finding(SlowWrite, 1, cause);
     }
 }
 
 #[test]
-fn limits_apply_to_reads_and_to_the_percentile() {
+fn read_gap_and_p99_latency_limits_are_enforced() {
     let run = || {
-        Run::new()
+        HistoryBuilder::new()
             .send_with(&[1], Some(0), |it| it.sent_us = SECOND)
             .fetch("out", 0, 1)
             .log("out", &[1])
     };
-    run().expecting(|it| (it.read_gap_ms, it.write_p99_ms) = (Some(1000), Some(1000))).passes();
-    run().expecting(|it| it.read_gap_ms = Some(999)).finds(SlowRead, 1, None);
-    run().expecting(|it| it.write_p99_ms = Some(999)).finds(HighLatency, 1, None);
+    run()
+        .expecting(|it| (it.read_gap_ms, it.write_p99_ms) = (Some(1000), Some(1000)))
+        .assert_passes();
+    run().expecting(|it| it.read_gap_ms = Some(999)).assert_finding(SlowRead, 1, None);
+    run().expecting(|it| it.write_p99_ms = Some(999)).assert_finding(HighLatency, 1, None);
 }
 
 #[test]
 fn a_skip_is_blamed_on_the_reset_only_if_it_ends_at_the_latest_offset() {
     for (offset, cause) in [(2, Some(ResetToLatest)), (3, None)] {
-        let run = pipeline().then(Event::LatestOffset { partition: partition("in"), offset });
-        run.fetch("in", 2, 3).send(&[3], Some(0)).log("out", &[3]).finds(Skipped, 2, cause);
+        let run =
+            pipeline_history().then(Event::LatestOffset { partition: partition("in"), offset });
+        run.fetch("in", 2, 3)
+            .send(&[3], Some(0))
+            .log("out", &[3])
+            .assert_finding(Skipped, 2, cause);
     }
 }
 
 #[test]
-fn committed_input_needs_its_output() {
+fn committed_input_without_output_counts_as_unprocessed() {
     let run = |output| {
-        pipeline().fetch("in", 0, 3).commit(3, false).send(output, Some(0)).log("out", output)
+        pipeline_history()
+            .fetch("in", 0, 3)
+            .commit(3, false)
+            .send(output, Some(0))
+            .log("out", output)
     };
-    run(&[1, 2, 3]).passes();
-    run(&[1, 3]).finds(Unprocessed, 1, Some(CommitBeforeProcessing));
-    run(&[7, 8, 9]).finds(Unprocessed, 3, None);
-    let flushed = pipeline().fetch("in", 0, 3).send(&[1, 3], Some(0)).commit(3, false);
-    flushed.log("out", &[1, 3]).finds(Unprocessed, 1, None);
-    let sent = pipeline().fetch("in", 0, 3).send(&[1, 2, 3], Some(0));
-    let open = sent.log_with("out", &[1, 2, 3], |log| log.records[2].state = State::Open);
+    run(&[1, 2, 3]).assert_passes();
+    run(&[1, 3]).assert_finding(Unprocessed, 1, Some(CommitBeforeProcessing));
+    run(&[7, 8, 9]).assert_finding(Unprocessed, 3, None);
+    let flushed = pipeline_history().fetch("in", 0, 3).send(&[1, 3], Some(0)).commit(3, false);
+    flushed.log("out", &[1, 3]).assert_finding(Unprocessed, 1, None);
+    let sent = pipeline_history().fetch("in", 0, 3).send(&[1, 2, 3], Some(0));
+    let open =
+        sent.log_with("out", &[1, 2, 3], |log| log.records[2].state = TransactionState::Open);
     assert_eq!(open.verdict().reasons(), ["out has records of an open transaction"]);
     let exited = run(&[1]).then(Event::Incomplete { reason: "the application exited".into() });
-    assert_eq!(exited.verdict().judgement(), Judgement::Unknown);
+    assert_eq!(exited.verdict().kind(), VerdictKind::Unknown);
 }
 
 #[test]
@@ -247,34 +276,36 @@ fn duplicate_output_is_explained_by_how_offsets_are_committed() {
         (true, true, None),
     ];
     for (output, offsets, cause) in cases {
-        let run = pipeline().fetch("in", 0, 2).fetch("in", 1, 3).commit(3, offsets);
+        let run = pipeline_history().fetch("in", 0, 2).fetch("in", 1, 3).commit(3, offsets);
         let run = run.send_with(&[1, 2, 2, 3], Some(0), |it| it.transactional = output);
-        run.log("out", &[1, 2, 2, 3]).finds(Reprocessed, 1, cause);
+        run.log("out", &[1, 2, 2, 3]).assert_finding(Reprocessed, 1, cause);
     }
 }
 
 #[test]
 fn missing_evidence_is_never_a_pass() {
-    let sent = || Run::new().send(&[1], Some(0));
+    let sent = || HistoryBuilder::new().send(&[1], Some(0));
     let input =
         || sent().log("out", &[1]).then(Event::Input { partition: partition("in"), offset: 0 });
     for (verdict, reason) in [
         (input().verdict(), "in-0 was not read back"),
         (input().log("in", &[]).verdict(), "in-0 has lost some of the lab's input"),
-        (Run::new().verdict(), "the application produced and consumed no record"),
+        (HistoryBuilder::new().verdict(), "the application produced and consumed no record"),
         (sent().verdict(), "out-0 was not read back"),
         (sent().log("out", &[1, 2]).verdict(), "records in the topic out bypassed the proxy"),
         (check(&sent().log("out", &[1]).0), "the history is truncated"),
     ] {
         assert_eq!(
-            (verdict.judgement(), verdict.reasons()),
-            (Judgement::Unknown, vec![reason.into()])
+            (verdict.kind(), verdict.reasons()),
+            (VerdictKind::Unknown, vec![reason.into()])
         );
     }
 }
 
 #[test]
 fn a_record_that_is_never_fetched_waits_until_the_application_stops() {
-    let run = Run::new().send(&[1, 2], Some(0)).fetch("out", 0, 1).then(Event::Stop);
-    run.log("out", &[1, 2]).expecting(|it| it.read_gap_ms = Some(1500)).finds(SlowRead, 1, None);
+    let run = HistoryBuilder::new().send(&[1, 2], Some(0)).fetch("out", 0, 1).then(Event::Stop);
+    run.log("out", &[1, 2])
+        .expecting(|it| it.read_gap_ms = Some(1500))
+        .assert_finding(SlowRead, 1, None);
 }

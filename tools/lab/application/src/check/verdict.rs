@@ -3,7 +3,7 @@
 use std::fmt;
 
 use client::words::plural;
-use history::Judgement;
+use history::VerdictKind;
 use serde::{Deserialize, Serialize};
 
 use crate::event::FindingKind;
@@ -60,11 +60,11 @@ pub struct Latency {
 }
 
 impl Verdict {
-    pub fn judgement(&self) -> Judgement {
+    pub fn kind(&self) -> VerdictKind {
         match (self.findings.iter().any(|it| !it.allowed), self.incomplete.is_empty()) {
-            (true, _) => Judgement::Fail,
-            (false, false) => Judgement::Unknown,
-            (false, true) => Judgement::Pass,
+            (true, _) => VerdictKind::Fail,
+            (false, false) => VerdictKind::Unknown,
+            (false, true) => VerdictKind::Pass,
         }
     }
 

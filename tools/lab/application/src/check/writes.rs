@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
-use super::{Cause, Evidence, FindingKind, Verdict};
-use crate::event::{Digest, Entry, Event, Log, Produce, State};
+use super::{Cause, FindingKind, IndexedHistory, Verdict};
+use crate::event::{Digest, Entry, Event, Log, ProducedBatch, TransactionState};
 
 /// How long a Produce request must wait on a former leader before a write stall is attributed to
 /// the producer's request timeout.
@@ -14,18 +14,18 @@ const STALE_WAIT_MIN_US: u64 = 1_000_000;
 
 /// One attempt to produce a batch: the time at which its outcome became known, in microseconds, and
 /// the batch.
-type Attempt<'a> = (u64, &'a Produce);
+type ProduceAttempt<'a> = (u64, &'a ProducedBatch);
 
 /// One record that the application meant to produce, with all its retries.
-struct Write<'a> {
+struct IntendedWrite<'a> {
     digest: Digest,
     timestamp: i64,
-    first: &'a Produce,
-    last: Attempt<'a>,
+    first: &'a ProducedBatch,
+    last: ProduceAttempt<'a>,
     offset: Option<i64>,
 }
 
-impl Write<'_> {
+impl IntendedWrite<'_> {
     fn is_retried(&self) -> bool {
         !std::ptr::eq(self.first, self.last.1)
     }
@@ -34,7 +34,7 @@ impl Write<'_> {
 /// Checks the application's writes to one partition. Returns the latencies of the records that were
 /// acknowledged after the first fault.
 pub(super) fn check(
-    evidence: &Evidence<'_>,
+    evidence: &IndexedHistory<'_>,
     entries: &[&Entry],
     log: &Log,
     verdict: &mut Verdict,
@@ -51,14 +51,14 @@ pub(super) fn check(
     let mut copies: HashMap<Digest, usize> = HashMap::new();
     log.committed().for_each(|it| *copies.entry(it.digest).or_default() += 1);
     let mut checker = Checker { evidence, log, writes: &writes, verdict };
-    checker.find_surplus();
+    checker.find_unaccounted_records();
     checker.find_reordered(&copies);
     checker.find_lost(copies);
-    checker.measure(&stale_waits(entries, &attempts))
+    checker.check_latencies(&waits_on_former_leader(entries, &attempts))
 }
 
-fn merge_retries<'a>(attempts: &[Attempt<'a>]) -> Vec<Write<'a>> {
-    let mut writes: Vec<Write<'a>> = Vec::new();
+fn merge_retries<'a>(attempts: &[ProduceAttempt<'a>]) -> Vec<IntendedWrite<'a>> {
+    let mut writes: Vec<IntendedWrite<'a>> = Vec::new();
     let mut unacknowledged: HashMap<(Digest, i64), VecDeque<usize>> = HashMap::new();
     let mut acknowledged_sequences = HashSet::new();
     for &(at_us, batch) in attempts {
@@ -79,7 +79,9 @@ fn merge_retries<'a>(attempts: &[Attempt<'a>]) -> Vec<Write<'a>> {
             });
             match retried {
                 Some(index) => (writes[index].last, writes[index].offset) = (last, offset),
-                None => writes.push(Write { digest, timestamp, first: batch, last, offset }),
+                None => {
+                    writes.push(IntendedWrite { digest, timestamp, first: batch, last, offset })
+                }
             }
             if offset.is_none() && batch.acks != 0 {
                 unacknowledged
@@ -94,7 +96,10 @@ fn merge_retries<'a>(attempts: &[Attempt<'a>]) -> Vec<Write<'a>> {
 
 /// Finds the periods in which a Produce request kept waiting on a former leader. Maps each start
 /// time to its end time.
-fn stale_waits(entries: &[&Entry], attempts: &[Attempt<'_>]) -> BTreeMap<u64, u64> {
+fn waits_on_former_leader(
+    entries: &[&Entry],
+    attempts: &[ProduceAttempt<'_>],
+) -> BTreeMap<u64, u64> {
     let leaders = Vec::from_iter(entries.iter().filter_map(|entry| match entry.event {
         Event::Leader { broker, .. } => Some((entry.at_us, broker)),
         _ => None,
@@ -114,9 +119,9 @@ fn stale_waits(entries: &[&Entry], attempts: &[Attempt<'_>]) -> BTreeMap<u64, u6
 }
 
 struct Checker<'a> {
-    evidence: &'a Evidence<'a>,
+    evidence: &'a IndexedHistory<'a>,
     log: &'a Log,
-    writes: &'a [Write<'a>],
+    writes: &'a [IntendedWrite<'a>],
     verdict: &'a mut Verdict,
 }
 
@@ -125,7 +130,7 @@ impl Checker<'_> {
         &mut self,
         kind: FindingKind,
         cause: Option<Cause>,
-        write: &Write<'_>,
+        write: &IntendedWrite<'_>,
         what: impl FnOnce() -> String,
     ) {
         self.verdict.add(kind, cause, || {
@@ -140,11 +145,12 @@ impl Checker<'_> {
         // the same offset, the older one is reported as lost.
         for write in self.writes.iter().rev() {
             let (at_us, batch) = write.last;
-            let is_lost = match write.offset.map(|offset| (offset, log.at(offset))) {
+            let is_lost = match write.offset.map(|offset| (offset, log.record_at(offset))) {
                 Some((offset, Some(stored))) => {
                     stored.digest != write.digest
                         || !claimed.insert(offset)
-                        || stored.state == State::Aborted && self.was_committed(at_us, batch)
+                        || stored.state == TransactionState::Aborted
+                            && self.was_committed(at_us, batch)
                 }
                 Some((offset, None)) => offset >= log.end || offset >= log.start && !log.compacted,
                 None if batch.acks == 0 && log.start == 0 && !log.compacted => {
@@ -154,7 +160,7 @@ impl Checker<'_> {
                 None => false,
             };
             if is_lost {
-                let Produce { broker, acks, .. } = batch;
+                let ProducedBatch { broker, acks, .. } = batch;
                 self.report(FindingKind::Lost, (*acks >= 0).then_some(Cause::WeakAcks), write, || match write.offset {
                     Some(offset) => format!("broker {broker} acknowledged offset {offset} with acks={acks}, but the record is gone"),
                     None => format!("a record sent to broker {broker} with acks=0 is not in the log"),
@@ -164,7 +170,7 @@ impl Checker<'_> {
     }
 
     /// Whether the coordinator acknowledged the commit of a batch's transaction.
-    fn was_committed(&self, at_us: u64, batch: &Produce) -> bool {
+    fn was_committed(&self, at_us: u64, batch: &ProducedBatch) -> bool {
         let Some((id, epoch, _)) = batch.producer else { return false };
         let mut ends =
             self.evidence.transaction_ends.range((id, epoch, at_us)..=(id, epoch, u64::MAX));
@@ -173,8 +179,8 @@ impl Checker<'_> {
 
     /// Finds records in the log that the application's recorded writes do not account for:
     /// duplicates caused by retries, and records that bypassed the recording proxy.
-    fn find_surplus(&mut self) {
-        let mut meant: HashMap<Digest, (usize, Option<&Write<'_>>)> = HashMap::new();
+    fn find_unaccounted_records(&mut self) {
+        let mut meant: HashMap<Digest, (usize, Option<&IntendedWrite<'_>>)> = HashMap::new();
         for write in self.writes {
             let (count, retried) = meant.entry(write.digest).or_default();
             *count += 1;
@@ -208,9 +214,9 @@ impl Checker<'_> {
     fn find_reordered(&mut self, copies: &HashMap<Digest, usize>) {
         let mut lowest_later: HashMap<u64, i64> = HashMap::new();
         for write in self.writes.iter().rev().filter(|it| copies.get(&it.digest) == Some(&1)) {
-            let stored = write.offset.and_then(|offset| self.log.at(offset));
-            let stored =
-                stored.filter(|it| it.digest == write.digest && it.state == State::Committed);
+            let stored = write.offset.and_then(|offset| self.log.record_at(offset));
+            let stored = stored
+                .filter(|it| it.digest == write.digest && it.state == TransactionState::Committed);
             let Some(offset) = stored.map(|it| it.offset) else { continue };
             let later = lowest_later.entry(write.first.connection).or_insert(offset);
             if offset > *later {
@@ -224,7 +230,7 @@ impl Checker<'_> {
         }
     }
 
-    fn measure(&mut self, stale_waits: &BTreeMap<u64, u64>) -> Vec<u64> {
+    fn check_latencies(&mut self, stale_waits: &BTreeMap<u64, u64>) -> Vec<u64> {
         let (expected, mut latencies) = (&self.evidence.expected, Vec::new());
         for write in self.writes {
             // Measure the write latency from the record's timestamp if that is earlier than its
@@ -234,7 +240,7 @@ impl Checker<'_> {
             let from_us =
                 write.first.sent_us.min(created_ms.unwrap_or(u64::MAX).saturating_mul(1000));
             let to_us = write.last.0;
-            let Some(wait_us) = self.evidence.wait_us(from_us, to_us) else { continue };
+            let Some(wait_us) = self.evidence.wait_after_fault_us(from_us, to_us) else { continue };
             latencies.extend(write.offset.map(|_| wait_us));
             if let Some(limit) = expected.write_gap_ms.filter(|it| wait_us > u64::from(*it) * 1000)
             {

@@ -75,7 +75,7 @@ impl Proxy {
             routes.push((
                 listener,
                 *broker,
-                network.open(&Self::APPLICATION, broker, address).await?,
+                network.start_proxy(&Self::APPLICATION, broker, address).await?,
             ));
         }
         let shared = Arc::new(Shared {
@@ -105,7 +105,7 @@ impl Proxy {
 
     /// Drops the next successful response of `api` and closes its connection. Returns false if
     /// there was no such response within `limit`.
-    pub fn lose_response(
+    pub fn drop_next_response(
         &self,
         api: ApiKey,
         limit: Duration,
@@ -115,7 +115,7 @@ impl Proxy {
         async move {
             let _ =
                 tokio::time::timeout(limit, to_lose.wait_for(|apis| !apis.contains(&api))).await;
-            !shared.take_loss(api)
+            !shared.take_response_drop(api)
         }
     }
 
@@ -133,7 +133,7 @@ impl Proxy {
 impl Shared {
     /// Consumes one pending lost-response fault for `api`. Returns true if there was one, in which
     /// case the caller drops the response.
-    fn take_loss(&self, api: ApiKey) -> bool {
+    fn take_response_drop(&self, api: ApiKey) -> bool {
         self.to_lose.send_if_modified(|apis| {
             apis.iter().position(|it| *it == api).map(|index| apis.remove(index)).is_some()
         })
@@ -176,17 +176,17 @@ async fn serve(
     let ((from_client, mut to_client), (from_broker, mut to_broker)) =
         (client.split(), upstream.split());
     let requests = async {
-        let mut frames = Frames { from: from_client, buffer: BytesMut::new() };
+        let mut frames = FrameReader { from: from_client, buffer: BytesMut::new() };
         while let Some(frame) = frames.next().await? {
-            lock(&session).request(&frame)?;
+            lock(&session).record_request(&frame)?;
             to_broker.write_all(&frame).await?;
         }
         Ok(())
     };
     let responses = async {
-        let mut frames = Frames { from: from_broker, buffer: BytesMut::new() };
+        let mut frames = FrameReader { from: from_broker, buffer: BytesMut::new() };
         while let Some(frame) = frames.next().await? {
-            let frame = lock(&session).response(frame)?;
+            let frame = lock(&session).handle_response(frame)?;
             to_client.write_all(&frame).await?;
         }
         Ok(())
@@ -201,12 +201,12 @@ async fn serve(
 }
 
 /// Splits a stream into frames, which keep their size prefix.
-struct Frames<'a> {
+struct FrameReader<'a> {
     from: ReadHalf<'a>,
     buffer: BytesMut,
 }
 
-impl Frames<'_> {
+impl FrameReader<'_> {
     async fn next(&mut self) -> Result<Option<Bytes>, SessionError> {
         loop {
             if let Some(prefix) = self.buffer.first_chunk() {

@@ -15,7 +15,7 @@ use records::{BatchError, RecordIter};
 use uuid::Uuid;
 
 use super::Shared;
-use crate::event::{Event, MESSAGE_BYTES_MAX, Partition, Produce, record_digest};
+use crate::event::{Event, MESSAGE_BYTES_MAX, Partition, ProducedBatch, record_digest};
 
 const IN_FLIGHT_MAX: usize = 100_000;
 const GROUPS_MAX: usize = 10_000;
@@ -50,8 +50,7 @@ pub(super) enum SessionError {
 
 type Result<T> = std::result::Result<T, SessionError>;
 
-/// A request that awaits its response.
-struct Pending {
+struct PendingRequest {
     api: ApiKey,
     version: i16,
     correlation_id: i32,
@@ -69,7 +68,7 @@ pub(super) struct Session<'a> {
     connection: u64,
     broker: i32,
     is_new: bool,
-    pending: VecDeque<Pending>,
+    pending: VecDeque<PendingRequest>,
     /// The last fetch offset of each partition, kept because incremental fetches omit unchanged
     /// offsets.
     fetch_offsets: BTreeMap<Partition, i64>,
@@ -87,7 +86,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    pub(super) fn request(&mut self, frame: &Bytes) -> Result<()> {
+    pub(super) fn record_request(&mut self, frame: &Bytes) -> Result<()> {
         if self.pending.len() >= IN_FLIGHT_MAX {
             return Err(SessionError::TooMany("requests in flight", IN_FLIGHT_MAX));
         }
@@ -109,13 +108,14 @@ impl<'a> Session<'a> {
             ApiKey::Produce => {
                 let (request, now_us) =
                     (ProduceRequest::decode(body, version)?, recording.now_us());
-                events = self.batches(&request, now_us)?;
+                events = self.produce_events(&request, now_us)?;
                 if request.acks == 0 {
                     events.into_iter().for_each(|event| recording.record(event));
                     return Ok(());
                 }
-                recording
-                    .progress(|it| it.in_flight.insert((self.connection, correlation_id), now_us));
+                recording.with_progress(|it| {
+                    it.in_flight.insert((self.connection, correlation_id), now_us)
+                });
             }
             ApiKey::Fetch => {
                 let request = FetchRequest::decode(body, version)?;
@@ -160,10 +160,12 @@ impl<'a> Session<'a> {
                     EndTxnRequest::decode(body, version)?;
                 events.push(Event::EndTransaction { producer_id, producer_epoch, committed });
             }
-            ApiKey::FindCoordinator => self.note_keys(&Message::decode(body, version)?),
+            ApiKey::FindCoordinator => {
+                self.record_coordinator_keys(&Message::decode(body, version)?)
+            }
             _ => {}
         }
-        self.pending.push_back(Pending {
+        self.pending.push_back(PendingRequest {
             api,
             version,
             correlation_id,
@@ -175,18 +177,18 @@ impl<'a> Session<'a> {
     }
 
     /// Records a broker's response, and returns the frame to forward to the application.
-    pub(super) fn response(&mut self, frame: Bytes) -> Result<Bytes> {
+    pub(super) fn handle_response(&mut self, frame: Bytes) -> Result<Bytes> {
         let mut pending = self.pending.pop_front().ok_or(SessionError::Unrequested)?;
-        let replaced = self.complete(&mut pending, &frame);
+        let replaced = self.apply_response(&mut pending, &frame);
         self.record(pending, replaced.is_ok());
         Ok(replaced?.unwrap_or(frame))
     }
 
     /// Updates the pending request's events with the results in its response. Returns a rewritten
     /// response if the proxy cannot forward the original.
-    fn complete(&self, pending: &mut Pending, frame: &Bytes) -> Result<Option<Bytes>> {
+    fn apply_response(&self, pending: &mut PendingRequest, frame: &Bytes) -> Result<Option<Bytes>> {
         let (api, mut replaced) = (pending.api, None);
-        let deliver = |succeeded: bool| match succeeded && self.shared.take_loss(api) {
+        let deliver = |succeeded: bool| match succeeded && self.shared.take_response_drop(api) {
             true => Err(SessionError::ResponseLost),
             false => Ok(()),
         };
@@ -209,7 +211,7 @@ impl<'a> Session<'a> {
                         batch.offset = (*error_code == 0).then_some(*offset);
                     }
                 }
-                if self.redirect(
+                if self.rewrite_broker_addresses(
                     response
                         .node_endpoints
                         .iter_mut()
@@ -220,10 +222,10 @@ impl<'a> Session<'a> {
             }
             ApiKey::Fetch => {
                 let mut response = pending.decode::<FetchRequest>(frame)?;
-                let events = self.deliveries(&response, pending.read_committed)?;
+                let events = self.fetch_events(&response, pending.read_committed)?;
                 deliver(!events.is_empty())?;
                 pending.events = events;
-                if self.redirect(
+                if self.rewrite_broker_addresses(
                     response
                         .node_endpoints
                         .iter_mut()
@@ -247,7 +249,7 @@ impl<'a> Session<'a> {
             ApiKey::OffsetCommit => {
                 for topic in pending.decode::<OffsetCommitRequest>(frame)?.topics {
                     for it in topic.partitions.iter().filter(|it| it.error_code != 0) {
-                        pending.reject_commit(&self.partition(
+                        pending.discard_rejected_commit(&self.partition(
                             &topic.name,
                             topic.topic_id,
                             it.partition_index,
@@ -259,23 +261,25 @@ impl<'a> Session<'a> {
             ApiKey::TxnOffsetCommit => {
                 for topic in pending.decode::<TxnOffsetCommitRequest>(frame)?.topics {
                     for it in topic.partitions.iter().filter(|it| it.error_code != 0) {
-                        pending
-                            .reject_commit(&Partition(topic.name.to_string(), it.partition_index));
+                        pending.discard_rejected_commit(&Partition(
+                            topic.name.to_string(),
+                            it.partition_index,
+                        ));
                     }
                 }
                 deliver(!pending.events.is_empty())?;
             }
             ApiKey::EndTxn => match pending.decode::<EndTxnRequest>(frame)?.error_code {
                 0 => deliver(true)?,
-                _ => pending.unconfirm_transaction(),
+                _ => pending.mark_transaction_unconfirmed(),
             },
-            _ => return self.rewrite(pending, frame),
+            _ => return self.rewrite_response(pending, frame),
         }
         Ok(replaced)
     }
 
     /// Rewrites the broker addresses or the supported API versions in a response.
-    fn rewrite(&self, pending: &Pending, frame: &Bytes) -> Result<Option<Bytes>> {
+    fn rewrite_response(&self, pending: &PendingRequest, frame: &Bytes) -> Result<Option<Bytes>> {
         let frame = match pending.api {
             ApiKey::ApiVersions => {
                 // An UNSUPPORTED_VERSION response is encoded as version 0 and may not decode.
@@ -287,7 +291,8 @@ impl<'a> Session<'a> {
                 // Advertise only the API versions that the proxy can decode. The broker may offer
                 // more.
                 response.api_keys.retain_mut(|api| {
-                    let known = ApiKey::try_from(api.api_key).ok().and_then(kafka::find_served);
+                    let known =
+                        ApiKey::try_from(api.api_key).ok().and_then(kafka::find_supported_api);
                     api.max_version = known.map_or(-1, |it| it.max.min(api.max_version));
                     api.min_version <= api.max_version
                 });
@@ -300,14 +305,14 @@ impl<'a> Session<'a> {
                     .iter()
                     .filter_map(|it| Some((it.topic_id, it.name.as_deref()?.to_owned())));
                 lock(&self.shared.topic_names).extend(names);
-                self.redirect(
+                self.rewrite_broker_addresses(
                     response.brokers.iter_mut().map(|it| (it.node_id, &mut it.host, &mut it.port)),
                 )?;
                 pending.encode(&response)
             }
             ApiKey::DescribeCluster => {
                 let mut response = pending.decode::<DescribeClusterRequest>(frame)?;
-                self.redirect(
+                self.rewrite_broker_addresses(
                     response
                         .brokers
                         .iter_mut()
@@ -321,7 +326,7 @@ impl<'a> Session<'a> {
                     .coordinators
                     .iter_mut()
                     .map(|it| (it.node_id, &mut it.host, &mut it.port));
-                self.redirect(batched.chain([(
+                self.rewrite_broker_addresses(batched.chain([(
                     response.node_id,
                     &mut response.host,
                     &mut response.port,
@@ -335,7 +340,7 @@ impl<'a> Session<'a> {
 
     /// Replaces the broker addresses in a response with the proxy's addresses. Returns true if any
     /// address was replaced.
-    fn redirect<'b>(
+    fn rewrite_broker_addresses<'b>(
         &self,
         brokers: impl Iterator<Item = (i32, &'b mut Str, &'b mut i32)>,
     ) -> Result<bool> {
@@ -348,7 +353,7 @@ impl<'a> Session<'a> {
         Ok(changed)
     }
 
-    fn batches(&self, request: &ProduceRequest, sent_us: u64) -> Result<Vec<Event>> {
+    fn produce_events(&self, request: &ProduceRequest, sent_us: u64) -> Result<Vec<Event>> {
         let mut events = Vec::new();
         for topic in &request.topic_data {
             for data in &topic.partition_data {
@@ -363,7 +368,7 @@ impl<'a> Session<'a> {
                 }
                 records.shrink_to_fit();
                 let producer = (header.producer_id, header.producer_epoch, header.base_sequence);
-                events.push(Event::Produce(Produce {
+                events.push(Event::Produce(ProducedBatch {
                     connection: self.connection,
                     broker: self.broker,
                     sent_us,
@@ -380,7 +385,7 @@ impl<'a> Session<'a> {
         Ok(events)
     }
 
-    fn deliveries(&self, response: &FetchResponse, read_committed: bool) -> Result<Vec<Event>> {
+    fn fetch_events(&self, response: &FetchResponse, read_committed: bool) -> Result<Vec<Event>> {
         let mut events = Vec::new();
         for topic in &response.responses {
             for data in &topic.partitions {
@@ -400,10 +405,10 @@ impl<'a> Session<'a> {
 
     /// Records the group IDs and the transactional ID in a FindCoordinator request, so that faults
     /// can target the application's coordinators.
-    fn note_keys(&self, request: &FindCoordinatorRequest) {
+    fn record_coordinator_keys(&self, request: &FindCoordinatorRequest) {
         for key in request.coordinator_keys.iter().chain([&request.key]).filter(|it| !it.is_empty())
         {
-            self.shared.recording.progress(|it| match request.key_type {
+            self.shared.recording.with_progress(|it| match request.key_type {
                 GROUP if it.groups.len() < GROUPS_MAX => drop(it.groups.insert(key.to_string())),
                 TRANSACTION => it.transactional_id = Some(key.to_string()),
                 _ => {}
@@ -419,13 +424,14 @@ impl<'a> Session<'a> {
         Ok(Partition(name.ok_or(SessionError::UnknownTopic)?, index))
     }
 
-    fn record(&self, mut pending: Pending, has_response: bool) {
+    fn record(&self, mut pending: PendingRequest, has_response: bool) {
         if !has_response {
-            pending.unconfirm_transaction();
+            pending.mark_transaction_unconfirmed();
         }
         let recording = &self.shared.recording;
         pending.events.into_iter().for_each(|event| recording.record(event));
-        recording.progress(|it| it.in_flight.remove(&(self.connection, pending.correlation_id)));
+        recording
+            .with_progress(|it| it.in_flight.remove(&(self.connection, pending.correlation_id)));
     }
 }
 
@@ -437,7 +443,7 @@ impl Drop for Session<'_> {
     }
 }
 
-impl Pending {
+impl PendingRequest {
     fn decode<R: Request>(&self, frame: &Bytes) -> Result<R::Response> {
         Ok(kafka::decode_response::<R>(
             frame.slice(SIZE_PREFIX..),
@@ -450,12 +456,12 @@ impl Pending {
         Ok(kafka::encode_response(self.correlation_id, response, self.version)?.to_bytes())
     }
 
-    fn reject_commit(&mut self, rejected: &Partition) {
+    fn discard_rejected_commit(&mut self, rejected: &Partition) {
         self.events
             .retain(|it| !matches!(it, Event::Commit { partition, .. } if partition == rejected));
     }
 
-    fn unconfirm_transaction(&mut self) {
+    fn mark_transaction_unconfirmed(&mut self) {
         if let [Event::EndTransaction { committed, .. }] = &mut *self.events {
             *committed = false;
         }

@@ -12,17 +12,17 @@ use crate::event::{Event, Expectations};
 const VERSION: i16 = 10;
 
 /// A client and a scripted broker, with the proxy between them.
-struct Wired {
+struct ProxyFixture {
     proxy: Proxy,
     client: TcpStream,
     broker: TcpStream,
 }
 
 async fn read_frame(stream: &mut TcpStream) -> Option<Bytes> {
-    Frames { from: stream.split().0, buffer: BytesMut::new() }.next().await.ok().flatten()
+    FrameReader { from: stream.split().0, buffer: BytesMut::new() }.next().await.ok().flatten()
 }
 
-impl Wired {
+impl ProxyFixture {
     async fn new() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let brokers = BTreeMap::from([(1, listener.local_addr().unwrap().to_string())]);
@@ -74,15 +74,15 @@ impl Wired {
 
 #[tokio::test]
 async fn a_new_leader_in_a_response_has_the_address_of_the_proxy() {
-    let mut wired = Wired::new().await;
+    let mut wired = ProxyFixture::new().await;
     let NodeEndpoint { host, port, .. } = wired.produce(6).await.unwrap().node_endpoints.remove(0);
     assert_eq!(format!("{host}:{port}"), wired.proxy.bootstrap());
 }
 
 #[tokio::test]
-async fn only_a_successful_response_is_lost_and_it_is_no_acknowledgement() {
-    let mut wired = Wired::new().await;
-    assert!(!wired.proxy.lose_response(ApiKey::Produce, Duration::ZERO).await);
+async fn only_a_successful_response_is_dropped_and_it_is_not_recorded_as_an_ack() {
+    let mut wired = ProxyFixture::new().await;
+    assert!(!wired.proxy.drop_next_response(ApiKey::Produce, Duration::ZERO).await);
     assert!(wired.produce(0).await.is_some());
     wired.proxy.shared.to_lose.send_replace(vec![ApiKey::Produce]);
     assert!(wired.produce(6).await.is_some());
@@ -95,8 +95,8 @@ async fn only_a_successful_response_is_lost_and_it_is_no_acknowledgement() {
 }
 
 #[tokio::test]
-async fn a_tls_client_is_told_what_to_change() {
-    let mut wired = Wired::new().await;
+async fn a_tls_client_is_disconnected_and_the_recorded_reason_explains_the_fix() {
+    let mut wired = ProxyFixture::new().await;
     wired.client.write_all(&[0x16, 3, 1, 2, 0]).await.unwrap();
     assert_eq!(read_frame(&mut wired.client).await, None);
     let events = wired.events().await;

@@ -4,19 +4,22 @@ use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 
-use super::setup::properties;
-use crate::experiment::Profile;
-use crate::report::charts::ms;
+use super::setup::render_properties;
+use crate::experiment::ClientProfile;
+use crate::report::charts::format_duration;
 use crate::report::data::Report;
-use crate::report::page::{Cell, Row, cells, facts, lead, section, table, who};
-use crate::run::Conditions;
+use crate::report::page::{
+    Cell, Row, cells, definition_list, lead_paragraph, legend_entry, section, table,
+};
+use crate::run::TestConditions;
 
-pub(super) fn section_of(report: &Report) -> Markup {
+pub(super) fn render_section(report: &Report) -> Markup {
     let systems = &report.systems;
     if systems.iter().all(|it| it.conditions.is_none()) {
         return html! {};
     }
-    let head = cells("Condition", systems.iter().map(|it| Cell::text(who(&it.id, &it.name))));
+    let head =
+        cells("Condition", systems.iter().map(|it| Cell::text(legend_entry(&it.id, &it.name))));
     let value = |it: &Option<String>| Cell::text(it.as_deref().unwrap_or("default or unknown"));
     let rows: Vec<Row> = report
         .differences
@@ -25,37 +28,40 @@ pub(super) fn section_of(report: &Report) -> Markup {
         .collect();
     let body = html! {
         @if !rows.is_empty() {
-            (lead("The systems ran under different conditions. Any of these may explain a difference in the results."))
+            (lead_paragraph("The systems ran under different conditions. Any of these may explain a difference in the results."))
             (table(&head, &rows, None))
         } @else if systems.len() > 1 {
-            (lead("All systems had the same faults, timeouts and clients."))
+            (lead_paragraph("All systems had the same faults, timeouts and clients."))
         }
         @for system in systems {
             @if let Some(conditions) = &system.conditions {
-                details open[systems.len() == 1] { summary { (system.name) } (list(conditions)) }
+                details open[systems.len() == 1] { summary { (system.name) } (render_conditions(conditions)) }
             }
         }
     };
     section("conditions", "Conditions", body)
 }
 
-fn list(conditions: &Conditions) -> Markup {
+fn render_conditions(conditions: &TestConditions) -> Markup {
     let map = |all: &BTreeMap<String, String>| {
-        properties(all.iter().map(|(key, value)| (key.as_str(), value.as_str())))
+        render_properties(all.iter().map(|(key, value)| (key.as_str(), value.as_str())))
     };
     let mut rows = vec![("Faults", html! { @for it in &conditions.faults { (it) br; } })];
     if !conditions.regions.is_empty() {
         rows.push(("Regions", html! { @for it in &conditions.regions { (it) br; } }));
     }
     for it in &conditions.timeouts {
-        rows.push((&it.purpose, html! { (ms(it.ms.into())) ", " code { (it.setting) } }));
+        rows.push((
+            &it.purpose,
+            html! { (format_duration(it.ms.into())) ", " code { (it.setting) } },
+        ));
     }
     if !conditions.servers.is_empty() {
         rows.push(("Server settings", map(&conditions.servers)));
     }
     let profile = match conditions.profile {
-        Profile::Tuned => "tuned",
-        Profile::Default => "default",
+        ClientProfile::Tuned => "tuned",
+        ClientProfile::Default => "default",
     };
     let profile = format!("{profile}. These properties differ from librdkafka's defaults:");
     rows.extend([
@@ -63,5 +69,5 @@ fn list(conditions: &Conditions) -> Markup {
         ("Producers", map(&conditions.producer)),
         ("Consumers", map(&conditions.consumer)),
     ]);
-    facts(&rows)
+    definition_list(&rows)
 }

@@ -2,54 +2,54 @@
 
 use maud::{Markup, html};
 
-use crate::report::charts::{ms, number};
-use crate::report::data::{Report, Run, SystemReport, median};
-use crate::report::page::{Cell, Row, cells, note, section, table, who};
+use crate::report::charts::{format_duration, format_number};
+use crate::report::data::{RepeatSummary, Report, SystemReport, median};
+use crate::report::page::{Cell, Row, cells, legend_entry, note, section, table};
 
-type Figure = (&'static str, fn(&Run) -> Option<f64>, fn(f64) -> String);
+type MetricRow = (&'static str, fn(&RepeatSummary) -> Option<f64>, fn(f64) -> String);
 
-const FIGURES: [Figure; 6] = [
-    ("Writes, p50", |it| Some(it.latency.write?.p50_ms), ms),
-    ("Writes, p99", |it| Some(it.latency.write?.p99_ms), ms),
-    ("Metadata changes, p50", |it| Some(it.latency.admin?.p50_ms), ms),
-    ("Metadata changes, p99", |it| Some(it.latency.admin?.p99_ms), ms),
-    ("Controller elections", |it| Some(it.elections.controller? as f64), |it| number(it, 1)),
+const FIGURES: [MetricRow; 6] = [
+    ("Writes, p50", |it| Some(it.latency.write?.p50_ms), format_duration),
+    ("Writes, p99", |it| Some(it.latency.write?.p99_ms), format_duration),
+    ("Metadata changes, p50", |it| Some(it.latency.admin?.p50_ms), format_duration),
+    ("Metadata changes, p99", |it| Some(it.latency.admin?.p99_ms), format_duration),
+    ("Controller elections", |it| Some(it.elections.controller? as f64), |it| format_number(it, 1)),
     (
         "New ZooKeeper leaders",
         |it| Some(it.elections.zookeeper_leaders.len().checked_sub(1)? as f64),
-        |it| number(it, 1),
+        |it| format_number(it, 1),
     ),
 ];
 
-pub(super) fn section_of(report: &Report) -> Markup {
+pub(super) fn render_section(report: &Report) -> Markup {
     let Report { systems, runs, .. } = report;
     let known = FIGURES.into_iter().filter(|(_, of, _)| runs.iter().any(|it| of(it).is_some()));
     let rows = Vec::from_iter(known.map(|(title, of, show)| -> Row {
         let cell = |system| {
-            let values = Vec::from_iter(runs.iter().filter(|it| it.is_of(system)).filter_map(of));
+            let values = Vec::from_iter(runs.iter().filter(|it| it.ran_on(system)).filter_map(of));
             Cell::number(median(&values).map_or("-".into(), show))
         };
         (false, cells(title, systems.iter().map(cell)))
     }));
     let body = html! {
-        (table(&cells("", systems.iter().map(|it| Cell::number(who(&it.id, &it.name)))), &rows, None))
+        (table(&cells("", systems.iter().map(|it| Cell::number(legend_entry(&it.id, &it.name)))), &rows, None))
         (note("Medians of the repeats. Latencies are of the requests that were due during the faults."))
         @for system in systems {
-            @if let Some(run) = runs.iter().find(|it| it.is_of(system) && !it.latency.links.is_empty()) {
-                (round_trips(system, run))
+            @if let Some(run) = runs.iter().find(|it| it.ran_on(system) && !it.latency.links.is_empty()) {
+                (render_round_trips(system, run))
             }
         }
     };
     html! { @if !rows.is_empty() { (section("latency", "Latency and elections", body)) } }
 }
 
-fn round_trips(system: &SystemReport, run: &Run) -> Markup {
+fn render_round_trips(system: &SystemReport, run: &RepeatSummary) -> Markup {
     let rows = run.latency.links.iter().map(|it| -> Row {
         (
             false,
             cells(
                 it.between.join(" and "),
-                [it.configured_ms, it.measured_ms].map(ms).map(Cell::number),
+                [it.configured_ms, it.measured_ms].map(format_duration).map(Cell::number),
             ),
         )
     });

@@ -15,60 +15,60 @@ use maud::{Markup, html};
 use serde_json::json;
 
 use super::data::{MedianRepeat, Report, SystemReport};
-use super::page::{Cell, Frame, not_covered, who};
-use crate::experiment::{Experiment, Measure};
-use history::Judgement;
+use super::page::{Cell, PageFrame, caveats_section, legend_entry};
+use crate::experiment::{Experiment, MeasuredOperation};
+use history::VerdictKind;
 
 /// The inputs of the HTML report of one experiment.
-pub(super) struct Single<'a> {
+pub(super) struct ExperimentPage<'a> {
     pub report: &'a Report,
     pub experiment: &'a Experiment,
 }
 
-type Median<'a> = (&'a SystemReport, &'a MedianRepeat);
+type SystemMedian<'a> = (&'a SystemReport, &'a MedianRepeat);
 
 /// The display name of the kind of client stall that `measure` selects.
-pub(super) fn gap_of(measure: Measure) -> &'static str {
+pub(super) fn gap_label(measure: MeasuredOperation) -> &'static str {
     match measure {
-        Measure::Writes => "write gap",
-        Measure::Reads => "read gap",
-        Measure::Group => "group gap",
-        Measure::Admin => "admin gap",
+        MeasuredOperation::Writes => "write gap",
+        MeasuredOperation::Reads => "read gap",
+        MeasuredOperation::Group => "group gap",
+        MeasuredOperation::Admin => "admin gap",
     }
 }
 
 /// The table column header for a system.
-fn column(system: &SystemReport) -> Cell {
-    Cell::number(who(&system.id, &system.name))
+fn column_header(system: &SystemReport) -> Cell {
+    Cell::number(legend_entry(&system.id, &system.name))
 }
 
-impl Single<'_> {
+impl ExperimentPage<'_> {
     /// The whole page. If the run did not pass, the evidence comes first.
-    pub(super) fn page(&self) -> String {
+    pub(super) fn render_page(&self) -> String {
         let Report { experiment, verdict, .. } = self.report;
-        let passed = *verdict == Judgement::Pass;
+        let passed = *verdict == VerdictKind::Pass;
         let main: Markup = html! {
-            (self.hero())
-            @if !passed { (self.anomalies()) (self.records()) (self.events()) (self.checks()) }
-            (self.setup()) (conditions::section_of(self.report)) (self.over_time()) (self.spread())
-            (phases::section_of(self.report)) (replay::section_of(&self.report.systems))
-            (latency::section_of(self.report)) (self.partitions())
-            @if passed { (self.checks()) (self.anomalies()) }
-            (self.proof()) (self.cost()) (not_covered(&self.report.not_shown)) (self.again())
+            (self.render_header())
+            @if !passed { (self.render_anomalies()) (self.render_lost_records()) (self.render_events()) (self.render_checks()) }
+            (self.render_setup()) (conditions::render_section(self.report)) (self.render_throughput_and_latency()) (self.render_results_by_repeat())
+            (phases::render_section(self.report)) (replay::render_section(&self.report.systems))
+            (latency::render_section(self.report)) (self.render_partition_gaps())
+            @if passed { (self.render_checks()) (self.render_anomalies()) }
+            (self.render_checker_self_test()) (self.render_resource_usage()) (caveats_section(&self.report.not_shown)) (self.render_reproduction_steps())
         };
         let systems = self.report.systems.iter().map(|it| {
             let timeline = it.median.as_ref().map(|it| &it.timeline);
             json!({ "id": it.id, "median": { "timeline": timeline }, "replayed": it.replayed })
         });
-        let frame = Frame {
+        let frame = PageFrame {
             title: format!("{experiment}: {verdict}. Janus failover report"),
-            top: [experiment.clone(), self.report.when()],
+            top: [experiment.clone(), self.report.format_start_and_duration()],
             data: Some(json!({ "systems": Vec::from_iter(systems) })),
         };
-        frame.around(main)
+        frame.wrap(main)
     }
 
-    fn medians(&self) -> Vec<Median<'_>> {
+    fn median_repeats(&self) -> Vec<SystemMedian<'_>> {
         let systems = self.report.systems.iter();
         systems.filter_map(|system| Some((system, system.median.as_ref()?))).collect()
     }

@@ -4,35 +4,35 @@ use client::words::list;
 use critical_path::Phase;
 use maud::{Markup, html};
 
-use super::gap_of;
-use crate::report::charts::ms;
+use super::gap_label;
+use crate::report::charts::format_duration;
 use crate::report::data::{Report, SystemReport};
 use crate::report::figures;
-use crate::report::page::{figure, lead, section, who};
+use crate::report::page::{figure, lead_paragraph, legend_entry, section};
 use crate::run::CriticalPath;
 
-type Explained<'a> = (&'a SystemReport, &'a CriticalPath);
+type SystemCriticalPath<'a> = (&'a SystemReport, &'a CriticalPath);
 
-pub(super) fn section_of(report: &Report) -> Markup {
+pub(super) fn render_section(report: &Report) -> Markup {
     let systems = report.systems.iter();
-    let systems: Vec<Explained<'_>> =
+    let systems: Vec<SystemCriticalPath<'_>> =
         systems.filter_map(|it| Some((it, it.median.as_ref()?.critical_path.as_ref()?))).collect();
     if systems.is_empty() {
         return html! {};
     }
-    let detail = format!("the repeat with the median {}", gap_of(report.measure));
+    let detail = format!("the repeat with the median {}", gap_label(report.measure));
     let body = html! {
-        @if let [one, other] = systems[..] { @if let Some(it) = difference(one, other) { (lead(it)) } }
+        @if let [one, other] = systems[..] { @if let Some(it) = describe_largest_difference(one, other) { (lead_paragraph(it)) } }
         ul.plain { @for (system, path) in &systems {
-            li { b { (who(&system.id, &system.name)) "." } " " (longest(system, path)) }
+            li { b { (legend_entry(&system.id, &system.name)) "." } " " (describe_longest_step(system, path)) }
         } }
-        (figure("Phases after the fault", &detail, figures::phases(&systems)))
+        (figure("Phases after the fault", &detail, figures::plot_failover_phases(&systems)))
     };
     section("phases", "Failover phases", body)
 }
 
-fn longest(system: &SystemReport, path: &CriticalPath) -> String {
-    let total = ms(path.steps.total_us() as f64 / 1000.0);
+fn describe_longest_step(system: &SystemReport, path: &CriticalPath) -> String {
+    let total = format_duration(path.steps.total_us() as f64 / 1000.0);
     let Some(step) = path
         .steps
         .steps
@@ -47,32 +47,39 @@ fn longest(system: &SystemReport, path: &CriticalPath) -> String {
     format!(
         "The longest step was {}, with {} of {total}: until {} {}.{}",
         step.phase.label().0,
-        ms(step.length_us() as f64 / 1000.0),
+        format_duration(step.length_us() as f64 / 1000.0),
         step.server,
         step.event,
-        bounds(system, &step.settings)
+        format_limiting_settings(system, &step.settings)
             .map(|it| format!(" It is bounded by {it}."))
             .unwrap_or_default()
     )
 }
 
-fn difference(one: Explained<'_>, other: Explained<'_>) -> Option<String> {
-    let distance = |phase: &Phase| one.1.steps.us(*phase).abs_diff(other.1.steps.us(*phase));
+fn describe_largest_difference(
+    one: SystemCriticalPath<'_>,
+    other: SystemCriticalPath<'_>,
+) -> Option<String> {
+    let distance =
+        |phase: &Phase| one.1.steps.phase_us(*phase).abs_diff(other.1.steps.phase_us(*phase));
     let phase = Phase::ALL
         .into_iter()
         .max_by_key(distance)
         .filter(|it| distance(it) > 0 && *it != Phase::Unexplained)?;
     let [one, other] = [one, other].map(|(system, path)| {
-        let step = path.steps.of(phase).max_by_key(|it| it.length_us());
-        let bounds = step.and_then(|it| bounds(system, &it.settings));
+        let step = path.steps.steps_in(phase).max_by_key(|it| it.length_us());
+        let bounds = step.and_then(|it| format_limiting_settings(system, &it.settings));
         let bounds = bounds.map(|it| format!(" (bounded by {it})")).unwrap_or_default();
-        format!("{} with {}{bounds}", ms(path.ms(phase)), system.name)
+        format!("{} with {}{bounds}", format_duration(path.phase_ms(phase)), system.name)
     });
     Some(format!("These two repeats differ most in {}: {one}, and {other}.", phase.label().0))
 }
 
 /// Formats the settings that limit a step's duration, with their values where known.
-pub(super) fn bounds(system: &SystemReport, settings: &[String]) -> Option<String> {
+pub(super) fn format_limiting_settings(
+    system: &SystemReport,
+    settings: &[String],
+) -> Option<String> {
     let value = |key: &String| {
         let conditions = system.conditions.as_ref()?;
         let timeout = conditions.timeouts.iter().find(|it| it.setting == *key);

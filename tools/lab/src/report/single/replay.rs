@@ -3,16 +3,18 @@
 
 use maud::{Markup, PreEscaped, html};
 
-use super::phases::bounds;
-use crate::report::charts::ms;
+use super::phases::format_limiting_settings;
+use crate::report::charts::format_duration;
 use crate::report::data::SystemReport;
-use crate::report::page::{Cell, Row, figure, note, section, style_of, table, who};
+use crate::report::page::{
+    Cell, Row, figure, legend_entry, note, section, system_css_class, table,
+};
 use crate::run::CriticalPath;
 
 const SCRIPT: PreEscaped<&str> = PreEscaped(include_str!("replay.js"));
 const STYLE: PreEscaped<&str> = PreEscaped(include_str!("replay.css"));
 
-pub(super) fn section_of(systems: &[SystemReport]) -> Markup {
+pub(super) fn render_section(systems: &[SystemReport]) -> Markup {
     let systems = systems.iter().enumerate();
     let systems: Vec<_> =
         systems.filter_map(|(index, it)| Some((index, it, it.replayed.as_ref()?))).collect();
@@ -30,8 +32,8 @@ pub(super) fn section_of(systems: &[SystemReport]) -> Markup {
         }
         div.pair[systems.len() > 1] { @for (index, system, it) in &systems {
             @let detail = format!("repeat {}, partition {}", it.repeat, it.replay.partition);
-            (figure(who(&system.id, &system.name), &detail, html! {
-                div class={ "lanes " (style_of(&system.id)) } data-replay=(index) {}
+            (figure(legend_entry(&system.id, &system.name), &detail, html! {
+                div class={ "lanes " (system_css_class(&system.id)) } data-replay=(index) {}
                 @if it.replay.is_partial { (note("Some events are not shown.")) }
                 @if it.critical_path.is_none() { (note("No recorded events explain this repeat.")) }
             }))
@@ -40,7 +42,7 @@ pub(super) fn section_of(systems: &[SystemReport]) -> Markup {
                Offsets are sampled, and each shows the time of its sample."))
         div.pair[systems.len() > 1] { @for (_, system, it) in &systems {
             @if let Some(path) = &it.critical_path {
-                (figure(who(&system.id, &system.name), "critical path", steps(system, path)))
+                (figure(legend_entry(&system.id, &system.name), "critical path", render_critical_path_table(system, path)))
             }
         } }
         script type="module" { (SCRIPT) }
@@ -48,13 +50,13 @@ pub(super) fn section_of(systems: &[SystemReport]) -> Markup {
     section("replay", "Replay", body)
 }
 
-fn steps(system: &SystemReport, path: &CriticalPath) -> Markup {
+fn render_critical_path_table(system: &SystemReport, path: &CriticalPath) -> Markup {
     let rows = path.steps.steps.iter().map(|step| -> Row {
         let event = html! {
             (step.server) " " (step.event)
-            @if let Some(bounds) = bounds(system, &step.settings) { small { "bounded by " (bounds) } }
+            @if let Some(bounds) = format_limiting_settings(system, &step.settings) { small { "bounded by " (bounds) } }
         };
-        let length = Cell::number(ms(step.length_us() as f64 / 1000.0));
+        let length = Cell::number(format_duration(step.length_us() as f64 / 1000.0));
         (false, vec![Cell::text(step.phase.label().0), length, Cell::text(event)])
     });
     table(

@@ -3,21 +3,23 @@
 use client::words::{list, plural, thousands};
 use maud::{Markup, html};
 
-use super::{Median, Single, column, gap_of};
-use crate::experiment::Measure;
-use crate::report::charts::{NO_BREAK, megabytes, ms, number};
-use crate::report::data::{SystemReport, median, worst};
-use crate::report::page::{Cell, Row, cells, figure, lead, note, section, style_of, table, who};
+use super::{ExperimentPage, SystemMedian, column_header, gap_label};
+use crate::experiment::MeasuredOperation;
+use crate::report::charts::{NO_BREAK, format_duration, format_megabytes, format_number};
+use crate::report::data::{SystemReport, max_or_zero, median};
+use crate::report::page::{
+    Cell, Row, cells, figure, lead_paragraph, legend_entry, note, section, system_css_class, table,
+};
 use crate::report::{comparison, differences, figures};
-use crate::run::cycle::{Group, Share};
+use crate::run::cycle::{ConsumerGroupStats, ResourceUsage};
 
 /// The minimum number of records that must be scheduled in a time window for the throughput over
 /// that window to be meaningful.
 const WINDOW_RECORDS: f64 = 20.0;
 
-impl Single<'_> {
-    pub(super) fn over_time(&self) -> Markup {
-        let medians = self.medians();
+impl ExperimentPage<'_> {
+    pub(super) fn render_throughput_and_latency(&self) -> Markup {
+        let medians = self.median_repeats();
         if medians.is_empty() {
             return html! {};
         }
@@ -29,7 +31,7 @@ impl Single<'_> {
         let window_s = (WINDOW_RECORDS / f64::from(due_per_s.max(1))).max(5.0 * transaction_s);
         let step_s = medians.iter().map(|(_, it)| it.timeline.step_s).fold(0.001, f64::max);
         let window_s = (window_s / step_s).ceil() * step_s;
-        let least = |(system, repeat): &Median<'_>| {
+        let least = |(system, repeat): &SystemMedian<'_>| {
             let timeline = &repeat.timeline;
             let width = ((window_s / timeline.step_s).round() as usize).max(1);
             let steps = timeline.acked_per_s.windows(width).enumerate();
@@ -44,27 +46,27 @@ impl Single<'_> {
         };
         let finding = format!(
             "Throughput in the worst {} of the fault, relative to the target rate: {}.",
-            ms(window_s * 1000.0),
+            format_duration(window_s * 1000.0),
             medians.iter().map(least).collect::<Vec<_>>().join("; ")
         );
         let due = format!("target rate {}; shaded while the fault is active", thousands(due_per_s));
-        let gap = gap_of(self.experiment.measure);
+        let gap = gap_label(self.experiment.measure);
         let body = html! {
-            (lead(finding))
+            (lead_paragraph(finding))
             div.pair {
-                (figure("Acknowledged records per second", &due, figures::throughput(&medians, due_per_s)))
-                (figure("Maximum acknowledgement latency", "by scheduled send time, log scale", figures::waiting(&medians)))
+                (figure("Acknowledged records per second", &due, figures::plot_throughput(&medians, due_per_s)))
+                (figure("Maximum acknowledgement latency", "by scheduled send time, log scale", figures::plot_max_latency(&medians)))
             }
             (note(format!("The charts show the repeat with the median {gap} for each system.")))
-            (lead("Detail around the fault. Each row is a partition, and each tick is an acknowledgement."))
+            (lead_paragraph("Detail around the fault. Each row is a partition, and each tick is an acknowledgement."))
             div.pair { @for (system, repeat) in &medians { @if !repeat.close_up.partitions.is_empty() {
-                (figure(who(&system.id, &system.name), "", figures::close_up(system, repeat)))
+                (figure(legend_entry(&system.id, &system.name), "", figures::plot_acks_around_fault(system, repeat)))
             } } }
         };
         section("time", "Throughput and latency", body)
     }
 
-    pub(super) fn spread(&self) -> Markup {
+    pub(super) fn render_results_by_repeat(&self) -> Markup {
         let (measure, limits) = (self.experiment.measure, &self.report.limits);
         let systems = self.report.systems.iter().map(|system| (system, system.gaps(measure)));
         let systems: Vec<_> = systems.filter(|(_, gaps)| !gaps.is_empty()).collect();
@@ -72,15 +74,16 @@ impl Single<'_> {
             return html! {};
         }
         let limit = match measure {
-            Measure::Writes => limits.write_gap_ms,
-            Measure::Reads => limits.read_gap_ms,
-            Measure::Group => limits.effective_group_gap_ms(),
-            Measure::Admin => limits.admin_gap_ms,
+            MeasuredOperation::Writes => limits.write_gap_ms,
+            MeasuredOperation::Reads => limits.read_gap_ms,
+            MeasuredOperation::Group => limits.effective_group_gap_ms(),
+            MeasuredOperation::Admin => limits.admin_gap_ms,
         };
-        let scale = if figures::needs_log(&systems) { ", log scale" } else { "" };
+        let scale = if figures::needs_log_scale(&systems) { ", log scale" } else { "" };
         let detail = format!("one point per repeat, with a bar at the median{scale}");
         let row = |name: &str, explained: &str, of: fn(&SystemReport) -> &[f64]| -> Row {
-            let middle = |system| Cell::number(median(of(system)).map_or("unknown".into(), ms));
+            let middle =
+                |system| Cell::number(median(of(system)).map_or("unknown".into(), format_duration));
             let title = html! { (name) @if !explained.is_empty() { small { (explained) } } };
             (false, cells(title, systems.iter().map(|(system, _)| middle(system))))
         };
@@ -93,11 +96,11 @@ impl Single<'_> {
                 &it.complete_ms
             }),
         ];
-        let of_group = |title: &str, of: fn(Group) -> u64| -> Row {
+        let of_group = |title: &str, of: fn(ConsumerGroupStats) -> u64| -> Row {
             let cell = |system: &SystemReport| {
-                let runs = self.report.runs.iter().filter(|run| run.is_of(system));
+                let runs = self.report.runs.iter().filter(|run| run.ran_on(system));
                 let values: Vec<f64> = runs.filter_map(|run| Some(of(run.group?) as f64)).collect();
-                Cell::number(median(&values).map_or("unknown".into(), |it| number(it, 1)))
+                Cell::number(median(&values).map_or("unknown".into(), |it| format_number(it, 1)))
             };
             (false, cells(title, systems.iter().map(|(system, _)| cell(system))))
         };
@@ -108,16 +111,17 @@ impl Single<'_> {
                 of_group("Records redelivered to the group", |it| it.redelivered),
             ]);
         }
-        let head = cells("Median of all repeats", systems.iter().map(|(system, _)| column(system)));
+        let head =
+            cells("Median of all repeats", systems.iter().map(|(system, _)| column_header(system)));
         let body = html! {
-            (lead(difference(&systems)))
-            (figure(format!("Longest {}", gap_of(measure)), &detail, figures::gaps(&systems, limit)))
+            (lead_paragraph(describe_mode_difference(&systems)))
+            (figure(format!("Longest {}", gap_label(measure)), &detail, figures::plot_gaps(&systems, limit)))
             (table(&head, &rows, None))
         };
         section("spread", "Results by repeat", body)
     }
 
-    pub(super) fn partitions(&self) -> Markup {
+    pub(super) fn render_partition_gaps(&self) -> Markup {
         let systems = self.report.systems.iter().filter(|system| !system.partitions.is_empty());
         let systems: Vec<&SystemReport> = systems.collect();
         let Some(first) = systems.first() else { return html! {} };
@@ -129,30 +133,33 @@ impl Single<'_> {
             first.name
         );
         let detail = "the point is the median, and the line extends to the maximum";
-        let chart =
-            figure("Longest write gap of each partition", detail, figures::partitions(&systems));
-        section("partitions", "Partitions", html! { (lead(finding)) (chart) })
+        let chart = figure(
+            "Longest write gap of each partition",
+            detail,
+            figures::plot_partition_gaps(&systems),
+        );
+        section("partitions", "Partitions", html! { (lead_paragraph(finding)) (chart) })
     }
 
-    pub(super) fn cost(&self) -> Markup {
+    pub(super) fn render_resource_usage(&self) -> Markup {
         let is_known =
             |it: &&SystemReport| it.cost.memory_mb > 0.0 && !it.unobserved.0.contains("memory_mb");
         let systems: Vec<&SystemReport> = self.report.systems.iter().filter(is_known).collect();
         let least = systems.iter().min_by(|one, other| one.cost.cpu_s.total_cmp(&other.cost.cpu_s));
         let Some(least) = least else { return html! {} };
-        let values = |it: Share| [it.cpu_s, it.memory_mb, it.written_mb];
+        let values = |it: ResourceUsage| [it.cpu_s, it.memory_mb, it.written_mb];
         let top = |index: usize| {
             systems.iter().map(|it| values(it.cost.total())[index]).fold(1e-9, f64::max)
         };
-        let row = |system: &SystemReport, title: Markup, share: Share| -> Row {
+        let row = |system: &SystemReport, title: Markup, share: ResourceUsage| -> Row {
             let cell = |(index, value): (usize, f64)| {
                 if index == 2 && system.unobserved.0.contains("written_mb") {
                     return Cell::text("unknown");
                 }
                 Cell::text(html! {
-                    @if index == 0 { (number(value, 1)) (NO_BREAK) "s" } @else { (megabytes(value)) }
-                    svg class={ "meter " (style_of(&system.id)) } aria-hidden="true" {
-                        rect.bar width={ (number(100.0 * value / top(index), 1)) "%" } height="5" {}
+                    @if index == 0 { (format_number(value, 1)) (NO_BREAK) "s" } @else { (format_megabytes(value)) }
+                    svg class={ "meter " (system_css_class(&system.id)) } aria-hidden="true" {
+                        rect.bar width={ (format_number(100.0 * value / top(index), 1)) "%" } height="5" {}
                     }
                 })
             };
@@ -160,7 +167,7 @@ impl Single<'_> {
         };
         let mut rows = Vec::new();
         for system in &systems {
-            rows.push(row(system, who(&system.id, &system.name), system.cost.total()));
+            rows.push(row(system, legend_entry(&system.id, &system.name), system.cost.total()));
             let title = html! { span.note { "of which the ZooKeeper ensemble" } };
             rows.extend(system.cost.zookeeper.map(|share| row(system, title, share)));
         }
@@ -169,24 +176,28 @@ impl Single<'_> {
         let finding = format!(
             "{} used {}{NO_BREAK}s of CPU time and {} of memory{}.",
             least.name,
-            number(least.cost.cpu_s, 1),
-            megabytes(least.cost.memory_mb),
+            format_number(least.cost.cpu_s, 1),
+            format_megabytes(least.cost.memory_mb),
             if systems.len() > 1 { ", the lowest CPU time of all systems" } else { "" }
         );
-        section("cost", "Resource usage", html! { (lead(finding)) (table(&head, &rows, None)) })
+        section(
+            "cost",
+            "Resource usage",
+            html! { (lead_paragraph(finding)) (table(&head, &rows, None)) },
+        )
     }
 }
 
 /// A sentence that compares the stalls in raft and ZooKeeper mode, with a confidence interval if
 /// possible. `systems` must not be empty.
-fn difference(systems: &[(&SystemReport, &[f64])]) -> String {
+fn describe_mode_difference(systems: &[(&SystemReport, &[f64])]) -> String {
     let of = |id: &str| systems.iter().find(|(system, _)| system.id == id).map(|(_, gaps)| *gaps);
     let modes = systems
         .iter()
         .map(|(system, _)| *system)
         .filter(|it| ["raft", "zookeeper"].contains(&it.id.as_str()));
     if modes.clone().count() == 2 {
-        let unequal = differences::between(modes.clone());
+        let unequal = differences::find_differences(modes.clone());
         let caveat = "A difference in the results cannot be attributed to the mode";
         if modes.clone().any(|it| it.conditions.is_none()) {
             return format!("{caveat}, because the conditions were not recorded.");
@@ -200,23 +211,26 @@ fn difference(systems: &[(&SystemReport, &[f64])]) -> String {
         && raft.len().min(zookeeper.len()) > 2
     {
         let difference = median(zookeeper).unwrap_or(0.0) - median(raft).unwrap_or(0.0);
-        let (low, high) = comparison::interval(raft, zookeeper, |raft, zookeeper| zookeeper - raft);
+        let (low, high) =
+            comparison::bootstrap_confidence_interval(raft, zookeeper, |raft, zookeeper| {
+                zookeeper - raft
+            });
         return format!(
             "The gap was {} {} with ZooKeeper than with raft (95{NO_BREAK}% confidence interval of \
              the difference: {} to {}{NO_BREAK}ms).",
-            ms(difference.abs()),
+            format_duration(difference.abs()),
             if difference < 0.0 { "shorter" } else { "longer" },
-            number(low, 0),
-            number(high, 0)
+            format_number(low, 0),
+            format_number(high, 0)
         );
     }
     let (system, gaps) = systems[0];
-    let (middle, name) = (ms(median(gaps).unwrap_or(0.0)), &system.name);
+    let (middle, name) = (format_duration(median(gaps).unwrap_or(0.0)), &system.name);
     match gaps.len() {
         1 => format!("{middle} with {name}. Variance cannot be estimated from one repeat."),
         repeats => format!(
             "Across {repeats} repeats with {name}, the median gap was {middle} and the longest was {}.",
-            ms(worst(gaps))
+            format_duration(max_or_zero(gaps))
         ),
     }
 }

@@ -3,29 +3,29 @@
 use client::words::{count, plural};
 use maud::{Markup, html};
 
-use super::Single;
+use super::ExperimentPage;
 use crate::experiment::Guarantee;
-use crate::report::charts::ms;
+use crate::report::charts::format_duration;
 use crate::report::data::SystemReport;
-use crate::report::page::{command, facts, lead, section};
-use crate::run::{DURABILITY_KEYS, shown_value};
+use crate::report::page::{command, definition_list, lead_paragraph, section};
+use crate::run::{DURABILITY_KEYS, redact_secret};
 
 /// Renders properties as comma-separated `key=value` pairs.
-pub(super) fn properties<'a>(all: impl IntoIterator<Item = (&'a str, &'a str)>) -> Markup {
+pub(super) fn render_properties<'a>(all: impl IntoIterator<Item = (&'a str, &'a str)>) -> Markup {
     html! {
         @for (index, (key, value)) in all.into_iter().enumerate() {
             @if index > 0 { ", " }
-            code { (key) "=" (shown_value(key, value)) }
+            code { (key) "=" (redact_secret(key, value)) }
         }
     }
 }
 
-fn pairs(all: &[(String, String)]) -> Markup {
-    properties(all.iter().map(|(key, value)| (key.as_str(), value.as_str())))
+fn render_property_pairs(all: &[(String, String)]) -> Markup {
+    render_properties(all.iter().map(|(key, value)| (key.as_str(), value.as_str())))
 }
 
 /// The server counts and topic configuration that the cluster reported.
-fn cluster(system: &SystemReport) -> Markup {
+fn render_cluster_setup(system: &SystemReport) -> Markup {
     let setup = &system.setup;
     if setup.brokers.is_none() {
         return html! { "topology and topic settings unknown" };
@@ -41,55 +41,56 @@ fn cluster(system: &SystemReport) -> Markup {
         @if let Some(all) = setup.cluster_partitions { ", " (count(all, "partition")) " in total" }
         ". Test topic: " (known(setup.partitions, "partition")) ", replication factor "
         (setup.replication_factor.map_or("unknown".into(), |it| it.to_string()))
-        @if !setup.topic_config.is_empty() { ", " (properties(config)) }
+        @if !setup.topic_config.is_empty() { ", " (render_properties(config)) }
         @for key in missing { ", " code { (key) } " unknown" }
     }
 }
 
-impl Single<'_> {
-    pub(super) fn setup(&self) -> Markup {
+impl ExperimentPage<'_> {
+    pub(super) fn render_setup(&self) -> Markup {
         let (report, load) = (self.report, &self.experiment.load);
         let each = |of: &dyn Fn(&SystemReport) -> String| {
             let all = report.systems.iter().map(|it| format!("{} with {}", of(it), it.name));
             html! { (all.collect::<Vec<_>>().join("; ")) }
         };
-        let fault = self.medians().first().map(|(_, repeat)| repeat.what.clone());
+        let fault = self.median_repeats().first().map(|(_, repeat)| repeat.what.clone());
         let fault = fault.or_else(|| report.events.first().map(|it| it.text.clone()));
         let mut rows = vec![
             (
                 "Repeats",
-                each(&|it| report.runs.iter().filter(|run| run.is_of(it)).count().to_string()),
+                each(&|it| report.runs.iter().filter(|run| run.ran_on(it)).count().to_string()),
             ),
             ("First fault", html! { (fault.unwrap_or("unknown".into())) }),
         ];
-        rows.extend(report.systems.iter().map(|it| (it.name.as_str(), cluster(it))));
-        let session =
-            |it: &SystemReport| it.session_ms.map_or("unknown".into(), |it| ms(it.into()));
+        rows.extend(report.systems.iter().map(|it| (it.name.as_str(), render_cluster_setup(it))));
+        let session = |it: &SystemReport| {
+            it.session_ms.map_or("unknown".into(), |it| format_duration(it.into()))
+        };
         rows.extend([
             ("Workload", html! {
                 (count(load.rate, "record")) " per second per partition, " (count(load.bytes, "byte"))
                 " each, sent on a fixed schedule without waiting for acknowledgements"
             }),
             ("Producers", html! {
-                @if load.transaction_ms > 0 { "transactional, " } (pairs(&load.producer_properties()))
+                @if load.transaction_ms > 0 { "transactional, " } (render_property_pairs(&load.producer_properties()))
             }),
             ("Consumers", html! {
                 (load.readers) " with manual assignment, " (plural(load.members, "group member"))
                 @let set = load.consumer_properties();
-                @if !set.is_empty() { ", " (pairs(&set)) }
+                @if !set.is_empty() { ", " (render_property_pairs(&set)) }
             }),
             ("Broker session", html! { "as configured: " (each(&session)) }),
-            ("Limits", self.limits()),
+            ("Limits", self.render_limits()),
             ("Seed", html! { (report.seed) }),
         ]);
         if !self.experiment.overrides.is_empty() {
-            rows.push(("Overrides", pairs(&self.experiment.overrides)));
+            rows.push(("Overrides", render_property_pairs(&self.experiment.overrides)));
         }
         let about = format!("{}, under steady load.", self.experiment.about);
-        section("done", "Setup", html! { (lead(about)) (facts(&rows)) })
+        section("done", "Setup", html! { (lead_paragraph(about)) (definition_list(&rows)) })
     }
 
-    fn limits(&self) -> Markup {
+    fn render_limits(&self) -> Markup {
         let limits = &self.report.limits;
         let gaps = [
             ("write gap", limits.write_gap_ms),
@@ -104,20 +105,22 @@ impl Single<'_> {
             @if self.experiment.load.guarantee == Guarantee::ExactlyOnce { "duplicated, " }
             "reordered or phantom records"
             @for (what, limit) in gaps { @if let Some(limit) = limit {
-                "; " (what) " of at most " (ms(limit.into()))
+                "; " (what) " of at most " (format_duration(limit.into()))
                 @if self.report.limits_only_janus { " for Janus" }
             } }
         }
     }
 
-    pub(super) fn again(&self) -> Markup {
+    pub(super) fn render_reproduction_steps(&self) -> Markup {
         let report = self.report;
         let mut rows = vec![
             ("Janus", html! { (env!("CARGO_PKG_VERSION")) }),
             ("Host", html! { (report.host.to_string()) }),
         ];
         let settings = report.settings.iter().filter(|(_, settings)| !settings.is_empty());
-        rows.extend(settings.map(|(name, settings)| (name.as_str(), pairs(settings))));
+        rows.extend(
+            settings.map(|(name, settings)| (name.as_str(), render_property_pairs(settings))),
+        );
         let one = report.runs.iter().find_map(|run| Some((run.repeat, run.command.as_ref()?)));
         let body = html! {
             @for line in &report.commands { (command(line)) }
@@ -128,7 +131,7 @@ impl Single<'_> {
             }
             p { "To verify the saved histories again, run this command in the directory of a run:" }
             (command("janus lab check histories"))
-            details { summary { "Settings and versions" } (facts(&rows)) }
+            details { summary { "Settings and versions" } (definition_list(&rows)) }
         };
         section("again", "Reproduce this run", body)
     }

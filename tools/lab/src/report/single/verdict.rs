@@ -4,28 +4,31 @@
 use client::words::{count, plural, thousands};
 use maud::{Markup, html};
 
-use super::{Single, column, gap_of};
-use crate::experiment::{Guarantee, Measure, Profile};
-use crate::report::charts::{NO_BREAK, ms};
-use crate::report::data::{OffendingOf, SystemReport, median, worst};
-use crate::report::page::{Cell, Row, cells, facts, hero, lead, note, section, sign, table, who};
-use crate::run::cycle::{Event, RecordPosition, Unobserved};
-use history::Judgement;
+use super::{ExperimentPage, column_header, gap_label};
+use crate::experiment::{ClientProfile, Guarantee, MeasuredOperation};
+use crate::report::charts::{NO_BREAK, format_duration};
+use crate::report::data::{LostRecordInRepeat, SystemReport, max_or_zero, median};
+use crate::report::page::{
+    Cell, Row, cells, definition_list, lead_paragraph, legend_entry, note, report_header, section,
+    table, verdict_icon,
+};
+use crate::run::cycle::{ClusterEvent, IncompleteMetrics, RecordPosition};
+use history::VerdictKind;
 
 /// The maximum number of lost records listed; the rest are in `report.json`.
 const RECORDS_SHOWN: usize = 100;
-/// The maximum number of failed or inconclusive repetitions that the report lists individually.
+/// The maximum number of failed or inconclusive repeats that the report lists individually.
 const REPEATS_SHOWN: usize = 20;
 
 /// A counter in the report: its JSON field name, title, explanation and getter.
-type Count = (&'static str, &'static str, &'static str, fn(&SystemReport) -> u64);
+type CounterRow = (&'static str, &'static str, &'static str, fn(&SystemReport) -> u64);
 
-const TOTALS: [Count; 2] = [
+const TOTALS: [CounterRow; 2] = [
     ("acknowledged", "Acknowledged", "", |it| it.acknowledged),
     ("unknown", "Outcome unknown", "timed out; may or may not be stored", |it| it.checks.unknown),
 ];
 
-const VIOLATIONS: [Count; 10] = [
+const VIOLATIONS: [CounterRow; 10] = [
     ("lost", "Lost", "acknowledged, but missing at the end", |it| it.checks.lost),
     ("duplicated", "Duplicated", "one record at two offsets", |it| it.checks.duplicated),
     ("reordered", "Reordered", "a later record before an earlier one", |it| it.checks.reordered),
@@ -38,60 +41,61 @@ const VIOLATIONS: [Count; 10] = [
     ("changes_lost", "Acknowledged metadata changes lost", "", |it| it.checks.changes_lost),
 ];
 
-impl Single<'_> {
-    pub(super) fn hero(&self) -> Markup {
+impl ExperimentPage<'_> {
+    pub(super) fn render_header(&self) -> Markup {
         let report = self.report;
         let acknowledged: u64 = report.systems.iter().map(|system| system.acknowledged).sum();
         let lost: u64 = report.systems.iter().map(|system| system.checks.lost).sum();
-        let unobserved = Unobserved::of_any(report.systems.iter().map(|it| &it.unobserved));
+        let unobserved = IncompleteMetrics::union(report.systems.iter().map(|it| &it.unobserved));
         let (runs, records) = (report.runs.len(), count(acknowledged, "acknowledged record"));
         let repeats = plural(runs, "repeat");
         let has_duplicates = report.systems.iter().any(|it| it.checks.duplicated > 0);
         let often = if has_duplicates { "at least" } else { "exactly" };
         let finding = match report.verdict {
-            Judgement::Pass => format!(
+            VerdictKind::Pass => format!(
                 "{runs} of {repeats} passed: {records}, each stored {often} once and in order."
             ),
-            Judgement::Unknown if !report.left_out.is_empty() => {
+            VerdictKind::Unknown if !report.left_out.is_empty() => {
                 let system = &report.left_out[0];
                 format!("{} was not tested: {}.", system.what, system.why)
             }
-            Judgement::Fail if lost > 0 => {
-                format!("Lost {} of {records}.", unobserved.show("lost", lost, thousands))
+            VerdictKind::Fail if lost > 0 => {
+                format!("Lost {} of {records}.", unobserved.format_count("lost", lost, thousands))
             }
-            Judgement::Fail => format!("{} of {repeats} failed.", report.count(Judgement::Fail)),
-            Judgement::Unknown if runs == 0 => "No repeat was completed.".into(),
-            Judgement::Unknown => match report.count(Judgement::Unknown) {
+            VerdictKind::Fail => {
+                format!("{} of {repeats} failed.", report.count_with_verdict(VerdictKind::Fail))
+            }
+            VerdictKind::Unknown if runs == 0 => "No repeat was completed.".into(),
+            VerdictKind::Unknown => match report.count_with_verdict(VerdictKind::Unknown) {
                 0 => format!("The run was interrupted after {repeats}. None failed."),
                 unknown => format!("No conclusive result for {unknown} of {repeats}. None failed."),
             },
         };
         let more = match report.verdict {
-            Judgement::Pass => self.summary(),
-            _ => self.repeats(),
+            VerdictKind::Pass => self.render_summary(),
+            _ => self.render_repeats_not_passed(),
         };
-        hero(report.verdict, "", &finding, more)
+        report_header(report.verdict, "", &finding, more)
     }
 
     /// The summary of a passed run: the checks that held, and each system's median stall.
-    fn summary(&self) -> Markup {
+    fn render_summary(&self) -> Markup {
         let measure = self.experiment.measure;
         let explained = match measure {
-            Measure::Writes => "between consecutive acknowledgements for a partition",
-            Measure::Reads => "between consecutive records consumed from a partition",
-            Measure::Group => "between new records of a partition in the consumer group",
-            Measure::Admin => "between consecutive successful metadata changes",
+            MeasuredOperation::Writes => "between consecutive acknowledgements for a partition",
+            MeasuredOperation::Reads => "between consecutive records consumed from a partition",
+            MeasuredOperation::Group => "between new records of a partition in the consumer group",
+            MeasuredOperation::Admin => "between consecutive successful metadata changes",
         };
         let all_are = |profile| {
-            self.report
-                .systems
-                .iter()
-                .all(|it| it.conditions.as_ref().map_or(Profile::Tuned, |it| it.profile) == profile)
+            self.report.systems.iter().all(|it| {
+                it.conditions.as_ref().map_or(ClientProfile::Tuned, |it| it.profile) == profile
+            })
         };
         let clients = match measure {
-            Measure::Admin => "",
-            _ if all_are(Profile::Tuned) => ", with tuned clients",
-            _ if all_are(Profile::Default) => ", with default clients",
+            MeasuredOperation::Admin => "",
+            _ if all_are(ClientProfile::Tuned) => ", with tuned clients",
+            _ if all_are(ClientProfile::Default) => ", with default clients",
             _ => ", with different clients",
         };
         let signs = [
@@ -100,32 +104,31 @@ impl Single<'_> {
             "The checker passed its self-test in every repeat",
         ];
         html! {
-            ul.signs { @for it in signs { li { (sign(Judgement::Pass)) (it) } } }
-            h2 { "Longest " (gap_of(measure)) " " span { (explained) (clients) } }
+            ul.signs { @for it in signs { li { (verdict_icon(VerdictKind::Pass)) (it) } } }
+            h2 { "Longest " (gap_label(measure)) " " span { (explained) (clients) } }
             dl.figures { @for system in &self.report.systems {
                 @let gaps = system.gaps(measure);
-                @if let Some(middle) = median(gaps).map(ms) {
+                @if let Some(middle) = median(gaps).map(format_duration) {
                     @let (figure, unit) = middle.split_once(NO_BREAK).unwrap_or((&middle, ""));
                     div {
-                        dt { (who(&system.id, &system.name)) }
+                        dt { (legend_entry(&system.id, &system.name)) }
                         dd.n { (figure) span { (unit) } }
-                        dd { "median of " (gaps.len()) ", worst " (ms(worst(gaps))) }
+                        dd { "median of " (gaps.len()) ", worst " (format_duration(max_or_zero(gaps))) }
                     }
                 }
             } }
         }
     }
 
-    /// Renders the list of repetitions that did not pass, with their reasons.
-    fn repeats(&self) -> Markup {
-        let runs = self.report.runs.iter().filter(|run| run.verdict != Judgement::Pass);
-        let passed = self.report.count(Judgement::Pass);
+    fn render_repeats_not_passed(&self) -> Markup {
+        let runs = self.report.runs.iter().filter(|run| run.verdict != VerdictKind::Pass);
+        let passed = self.report.count_with_verdict(VerdictKind::Pass);
         html! {
             @if passed < self.report.runs.len() {
                 h2 { "Repeats that did not pass" }
                 ol.repeats.told { @for run in runs.take(REPEATS_SHOWN) {
                     li {
-                        (sign(run.verdict)) b { (run.repeat) } " "
+                        (verdict_icon(run.verdict)) b { (run.repeat) } " "
                         (run.mode.as_ref().unwrap_or(&run.system)) ": " (run.verdict.to_string())
                         @if let Some(reason) = run.reasons.first() { br; (reason) }
                     }
@@ -135,12 +138,12 @@ impl Single<'_> {
         }
     }
 
-    pub(super) fn anomalies(&self) -> Markup {
+    pub(super) fn render_anomalies(&self) -> Markup {
         let mut rows: Vec<Row> = Vec::new();
         for run in self.report.runs.iter().filter(|it| !it.anomalies.is_empty()).take(REPEATS_SHOWN)
         {
             for it in &run.anomalies {
-                let title = format!("{}, repeat {}", self.report.name_of(run), run.repeat);
+                let title = format!("{}, repeat {}", self.report.system_name_of(run), run.repeat);
                 let found = format!("{} {}", thousands(it.count), it.kind.replace('_', " "));
                 let examples = html! { @for example in &it.examples { (example) br; } };
                 rows.push((false, cells(title, [Cell::text(found), Cell::text(examples)])));
@@ -150,12 +153,12 @@ impl Single<'_> {
         html! { @if !rows.is_empty() { (section("anomalies", "Anomalies", table(&head, &rows, None))) } }
     }
 
-    pub(super) fn records(&self) -> Markup {
+    pub(super) fn render_lost_records(&self) -> Markup {
         let offending = &self.report.offending;
         if offending.is_empty() {
             return html! {};
         }
-        let row = |it: &OffendingOf| -> Row {
+        let row = |it: &LostRecordInRepeat| -> Row {
             let record = &it.record;
             let leader = record.broker.zip(record.epoch);
             let values = [
@@ -171,7 +174,7 @@ impl Single<'_> {
         let rows: Vec<Row> = offending.iter().take(RECORDS_SHOWN).map(row).collect();
         let head = ["Repeat", "Offset", "Lost record", "Acknowledged", "Leader", "Current value"];
         let body = html! {
-            (lead("These records were acknowledged to the producer but cannot be read."))
+            (lead_paragraph("These records were acknowledged to the producer but cannot be read."))
             (note("Acknowledged: seconds after the fault. Leader: the partition leader at that time."))
             (table(&head.map(Cell::text), &rows, None))
             @if offending.len() > RECORDS_SHOWN {
@@ -181,29 +184,30 @@ impl Single<'_> {
         section("records", "Lost records", body)
     }
 
-    pub(super) fn events(&self) -> Markup {
+    pub(super) fn render_events(&self) -> Markup {
         if self.report.events.is_empty() {
             return html! {};
         }
-        let row = |event: &Event| -> Row {
+        let row = |event: &ClusterEvent| -> Row {
             (event.bad, vec![Cell::number(format!("{:.3}", event.at_s)), Cell::text(&event.text)])
         };
         let rows: Vec<Row> = self.report.events.iter().map(row).collect();
         let head = [Cell::number("Seconds"), Cell::text("Event")];
         let body = html! {
-            (lead("Events in the most informative repeat.")) (table(&head, &rows, Some("events")))
+            (lead_paragraph("Events in the most informative repeat.")) (table(&head, &rows, Some("events")))
         };
         section("how", "Event timeline", body)
     }
 
-    pub(super) fn checks(&self) -> Markup {
+    pub(super) fn render_checks(&self) -> Markup {
         let systems = &self.report.systems;
         if systems.is_empty() {
             return html! {};
         }
-        let row = |(field, title, explained, of): Count, is_violation: bool| -> Row {
-            let cell =
-                |it: &SystemReport| Cell::number(it.unobserved.show(field, of(it), thousands));
+        let row = |(field, title, explained, of): CounterRow, is_violation: bool| -> Row {
+            let cell = |it: &SystemReport| {
+                Cell::number(it.unobserved.format_count(field, of(it), thousands))
+            };
             let title = html! { (title) @if !explained.is_empty() { small { (explained) } } };
             let bad = is_violation && systems.iter().any(|system| of(system) > 0);
             (bad, cells(title, systems.iter().map(cell)))
@@ -211,7 +215,7 @@ impl Single<'_> {
         let mut rows: Vec<Row> = TOTALS.map(|it| row(it, false)).into();
         let is_exact = self.experiment.load.guarantee == Guarantee::ExactlyOnce;
         rows.extend(VIOLATIONS.map(|it| row(it, is_exact || it.0 != "duplicated")));
-        let unobserved = Unobserved::of_any(systems.iter().map(|it| &it.unobserved));
+        let unobserved = IncompleteMetrics::union(systems.iter().map(|it| &it.unobserved));
         let unknown = VIOLATIONS.iter().filter(|it| unobserved.0.contains(it.0)).count();
         let finding = match rows.iter().filter(|(bad, _)| *bad).count() {
             0 if unobserved.0.contains("lost") => {
@@ -221,8 +225,8 @@ impl Single<'_> {
             failed => format!("{} failed.", plural(failed, "check")),
         };
         let body = html! {
-            (lead(finding))
-            (table(&cells("", systems.iter().map(column)), &rows, None))
+            (lead_paragraph(finding))
+            (table(&cells("", systems.iter().map(column_header)), &rows, None))
             @if unknown > 0 {
                 (note("A result is unknown if a repeat had no evidence for it: no complete final \
                        read, no committed offsets, or no access to the brokers' files."))
@@ -231,7 +235,7 @@ impl Single<'_> {
         section("checks", "Consistency checks", body)
     }
 
-    pub(super) fn proof(&self) -> Markup {
+    pub(super) fn render_checker_self_test(&self) -> Markup {
         let systems = &self.report.systems;
         let (noticed, all) = systems
             .iter()
@@ -253,7 +257,7 @@ impl Single<'_> {
                 [one] => format!("lost: {one}; nothing else"),
                 many => format!("lost: {}", many.join("; ")),
             };
-            Some(facts(&[
+            Some(definition_list(&[
                 ("Removed", html! { (removed) " (" (system.name) ", first repeat)" }),
                 ("Reported", html! { (reported) }),
             ]))
@@ -261,7 +265,7 @@ impl Single<'_> {
         section(
             "proof",
             "Checker self-test",
-            html! { (lead(finding)) (example.unwrap_or_default()) },
+            html! { (lead_paragraph(finding)) (example.unwrap_or_default()) },
         )
     }
 }

@@ -3,54 +3,59 @@
 use client::words::{count, plural, thousands};
 use maud::{Markup, html};
 
-use super::{Answer, BAND, Compared, Suite};
+use super::{BAND, ModeComparison, Significance, SuiteReport};
 use crate::experiment::Timeouts;
-use crate::report::charts::{NO_BREAK, Scale, horizontal, mark, ms, number, plot, text, vertical};
-use crate::report::data::{Report, Run};
-use crate::report::page::{
-    Cell, Frame, Row, cells, command, facts, figure, hero, lead, not_covered, section, table, who,
+use crate::report::charts::{
+    NO_BREAK, Scale, format_duration, format_number, horizontal_line, plot, plot_marker, text,
+    vertical_line,
 };
-use crate::report::single::gap_of;
-use crate::run::cycle::Unobserved;
-use history::Judgement;
+use crate::report::data::{RepeatSummary, Report};
+use crate::report::page::{
+    Cell, PageFrame, Row, caveats_section, cells, command, definition_list, figure, lead_paragraph,
+    legend_entry, report_header, section, table,
+};
+use crate::report::single::gap_label;
+use crate::run::cycle::IncompleteMetrics;
+use history::VerdictKind;
 
-impl Suite {
-    /// Renders the complete HTML report.
-    pub fn page(&self) -> String {
+impl SuiteReport {
+    pub fn render_page(&self) -> String {
         let seconds: u64 = self.reports.iter().map(|report| report.seconds).sum();
         let began = self.reports.first().map(|report| report.began.clone()).unwrap_or_default();
-        let frame = Frame {
+        let frame = PageFrame {
             title: "ZooKeeper compared with raft. Janus failover suite".into(),
-            top: ["suite".into(), crate::report::page::when(&began, seconds)],
+            top: ["suite".into(), crate::report::page::format_start_and_duration(&began, seconds)],
             data: None,
         };
-        frame.around(html! {
-            (self.hero())
-            @if !self.experiments.is_empty() { (self.answers()) (self.confidence()) (self.conditions()) }
-            (self.hangs()) (self.every()) (not_covered(&self.not_shown))
+        frame.wrap(html! {
+            (self.render_header())
+            @if !self.experiments.is_empty() { (self.render_mode_comparison()) (self.render_confidence()) (self.render_test_conditions()) }
+            (self.render_paused_leader_gaps()) (self.render_results_by_experiment()) (caveats_section(&self.not_shown))
             (section("again", "Reproduce this run", command(&self.command)))
         })
     }
 
-    fn those(&self, answer: Answer) -> Vec<&Compared> {
-        let mut those: Vec<&Compared> =
+    fn comparisons_with(&self, answer: Significance) -> Vec<&ModeComparison> {
+        let mut those: Vec<&ModeComparison> =
             self.experiments.iter().filter(|it| it.answer == answer).collect();
         those.sort_by(|one, other| other.ratio.total_cmp(&one.ratio));
         those
     }
 
-    fn hero(&self) -> Markup {
+    fn render_header(&self) -> Markup {
         let of = |verdict| self.runs.iter().filter(|run| run.verdict == verdict).count();
-        let (passed, all) = (of(Judgement::Pass), self.runs.len());
+        let (passed, all) = (of(VerdictKind::Pass), self.runs.len());
         let repeats = plural(all, "repeat");
         let finding = match self.verdict {
-            Judgement::Pass if self.experiments.is_empty() => {
+            VerdictKind::Pass if self.experiments.is_empty() => {
                 "No records were lost. Run both modes to compare them.".to_owned()
             }
-            Judgement::Pass => format!("Neither mode lost a record. {}", self.faster()),
-            Judgement::Fail => format!("{} of {repeats} failed.", of(Judgement::Fail)),
-            Judgement::Unknown if passed == all => "The run is incomplete.".into(),
-            Judgement::Unknown => {
+            VerdictKind::Pass => {
+                format!("Neither mode lost a record. {}", self.describe_faster_mode())
+            }
+            VerdictKind::Fail => format!("{} of {repeats} failed.", of(VerdictKind::Fail)),
+            VerdictKind::Unknown if passed == all => "The run is incomplete.".into(),
+            VerdictKind::Unknown => {
                 format!("No conclusive result for {} of {repeats}.", all - passed)
             }
         };
@@ -58,15 +63,20 @@ impl Suite {
         let (experiments, records) =
             (plural(self.reports.len(), "experiment"), count(acknowledged, "acknowledged record"));
         let detail = format!(", {passed} of {all} passed");
-        hero(self.verdict, &detail, &finding, lead(format!("{experiments}, {records}.")))
+        report_header(
+            self.verdict,
+            &detail,
+            &finding,
+            lead_paragraph(format!("{experiments}, {records}.")),
+        )
     }
 
-    fn faster(&self) -> String {
-        let differs = self.those(Answer::Differs);
+    fn describe_faster_mode(&self) -> String {
+        let differs = self.comparisons_with(Significance::Differs);
         let raft = differs.iter().filter(|it| it.ratio > 1.0).count();
         let all = plural(self.experiments.len(), "experiment");
         match (raft, differs.len() - raft) {
-            (0, 0) if self.those(Answer::Open).is_empty() => {
+            (0, 0) if self.comparisons_with(Significance::Open).is_empty() => {
                 "Their recovery times are equivalent.".into()
             }
             (0, 0) => "The difference in recovery time is inconclusive.".into(),
@@ -78,16 +88,16 @@ impl Suite {
         }
     }
 
-    fn answers(&self) -> Markup {
+    fn render_mode_comparison(&self) -> Markup {
         let widest = self.experiments.iter().map(|it| it.high).fold(2.0, f64::max);
         let least = self.experiments.iter().map(|it| it.low).fold(0.7, f64::min);
         let scale = Scale::log(least * 0.95, widest * 1.5);
         let ticks: Vec<f64> =
-            (-3..=6).map(|it| 2f64.powi(it)).filter(|it| scale.holds(*it)).collect();
+            (-3..=6).map(|it| 2f64.powi(it)).filter(|it| scale.contains(*it)).collect();
         let groups = [
-            (self.those(Answer::Differs), "Significant difference"),
-            (self.those(Answer::Open), "Inconclusive"),
-            (self.those(Answer::Same), "No difference"),
+            (self.comparisons_with(Significance::Differs), "Significant difference"),
+            (self.comparisons_with(Significance::Open), "Inconclusive"),
+            (self.comparisons_with(Significance::Same), "No difference"),
         ];
         let differs = &groups[0].0;
         let names: Vec<String> = differs.iter().map(|it| format!("“{}”", it.about)).collect();
@@ -98,19 +108,19 @@ impl Suite {
             }
         };
         let body = html! {
-            (lead(finding))
+            (lead_paragraph(finding))
             table.forest {
                 thead { tr {
                     th scope="col" { "Experiment" }
-                    th.r scope="col" { (who("raft", "raft")) }
-                    th.r scope="col" { (who("zookeeper", "ZooKeeper")) }
+                    th.r scope="col" { (legend_entry("raft", "raft")) }
+                    th.r scope="col" { (legend_entry("zookeeper", "ZooKeeper")) }
                     th.chart scope="col" {
                         span { "Ratio of ZooKeeper to raft" }
                         div.plot { svg height="16" aria-hidden="true" { @for tick in &ticks {
                             @if *tick == 1.0 {
-                                (text(&scale.at(1.0), 11.0, "same", "m", 0))
+                                (text(&scale.position_percent(1.0), 11.0, "same", "m", 0))
                             } @else {
-                                (text(&scale.at(*tick), 11.0, times(*tick).replace(".00", ""), "m wide", 0))
+                                (text(&scale.position_percent(*tick), 11.0, format_ratio(*tick).replace(".00", ""), "m wide", 0))
                             }
                         } } }
                     }
@@ -120,11 +130,11 @@ impl Suite {
                     @for it in rows { tr {
                         th scope="row" {
                             a href={ (it.experiment) "/report.html" } { (it.about) }
-                            small { "longest " (gap_of(it.measure)) }
+                            small { "longest " (gap_label(it.measure)) }
                         }
-                        td.r { (ms(it.raft_ms)) }
-                        td.r { (ms(it.zookeeper_ms)) }
-                        td.chart { (interval(it, scale, &ticks)) }
+                        td.r { (format_duration(it.raft_ms)) }
+                        td.r { (format_duration(it.zookeeper_ms)) }
+                        td.chart { (plot_confidence_interval(it, scale, &ticks)) }
                     } }
                 } }
             }
@@ -132,20 +142,20 @@ impl Suite {
         section("answer", "Mode comparison", body)
     }
 
-    fn confidence(&self) -> Markup {
-        let (open, all) = (self.those(Answer::Open), self.experiments.len());
+    fn render_confidence(&self) -> Markup {
+        let (open, all) = (self.comparisons_with(Significance::Open), self.experiments.len());
         let body = html! {
             p.lead {
                 "Conclusive results at 95" (NO_BREAK) "% confidence: " (all - open.len()) " of " (all) "."
                 @for it in open.iter().take(3) {
                     " “" (it.about) "” is inconclusive: after " (plural(it.repeats, "repeat"))
-                    ", the ratio of ZooKeeper to raft is between " (number(it.low, 2)) " and "
-                    (number(it.high, 2)) "."
+                    ", the ratio of ZooKeeper to raft is between " (format_number(it.low, 2)) " and "
+                    (format_number(it.high, 2)) "."
                 }
             }
             p {
                 "The dot is the measured ratio, and the line is its confidence interval. Differences below "
-                (number(100.0 * (BAND - 1.0), 0)) (NO_BREAK)
+                (format_number(100.0 * (BAND - 1.0), 0)) (NO_BREAK)
                 "% (the grey band, fixed before the run) are treated as equivalent. Use "
                 code { "--repeats 20" } " for narrower intervals."
             }
@@ -153,7 +163,7 @@ impl Suite {
         section("sure", "Confidence", body)
     }
 
-    fn conditions(&self) -> Markup {
+    fn render_test_conditions(&self) -> Markup {
         let Some(first) = self.reports.first() else { return html! {} };
         let timeouts = match first.timeouts {
             Timeouts::Equal => "3 s for brokers and controllers in both modes",
@@ -183,59 +193,65 @@ impl Suite {
             Timeouts::Equal => "The runs differ only in the coordination mode.",
             _ => "The modes had different timeouts, which may explain a difference in the results.",
         };
-        let body = html! { (lead(finding)) (facts(&rows)) };
+        let body = html! { (lead_paragraph(finding)) (definition_list(&rows)) };
         section("equal", "Test conditions", body)
     }
 
     /// The section on the write stall that a paused leader causes with each mode's default
     /// timeouts.
-    fn hangs(&self) -> Markup {
+    fn render_paused_leader_gaps(&self) -> Markup {
         let Some(default) = self.delivered.first() else { return html! {} };
         let equal = self.experiments.iter().find(|it| it.experiment == default.experiment);
         let rows = [("Default timeouts", Some(default)), ("In this run", equal)];
-        let rows: Vec<(&str, &Compared)> =
+        let rows: Vec<(&str, &ModeComparison)> =
             rows.into_iter().filter_map(|(name, it)| Some((name, it?))).collect();
         let most = rows.iter().map(|(_, it)| it.raft_ms.max(it.zookeeper_ms)).fold(1.0, f64::max);
         let (scale, height) = (Scale::linear(0.0, most * 1.25), 52.0 * rows.len() as f64);
         let inner = html! {
             @for (value, label) in scale.ticks_ms() {
-                (vertical(&scale.at(value), 0.0, height, "grid"))
-                (text(&scale.at(value), height + 16.0, label, "m", 0))
+                (vertical_line(&scale.position_percent(value), 0.0, height, "grid"))
+                (text(&scale.position_percent(value), height + 16.0, label, "m", 0))
             }
             @for (index, (name, it)) in rows.iter().enumerate() {
                 @let y = 34.0 + 52.0 * index as f64;
-                @let (raft, zookeeper) = (ms(it.raft_ms), ms(it.zookeeper_ms));
+                @let (raft, zookeeper) = (format_duration(it.raft_ms), format_duration(it.zookeeper_ms));
                 (text("0", y - 18.0, format!("{name}: raft {raft}, ZooKeeper {zookeeper}"), "ink halo", 0))
-                (horizontal(&scale.at(it.raft_ms), &scale.at(it.zookeeper_ms), y, "ci"))
-                g.raft { (mark("raft", &scale.at(it.raft_ms), y, "mark", &raft)) }
-                g.zk { (mark("zk", &scale.at(it.zookeeper_ms), y, "mark", &zookeeper)) }
+                (horizontal_line(&scale.position_percent(it.raft_ms), &scale.position_percent(it.zookeeper_ms), y, "ci"))
+                g.raft { (plot_marker("raft", &scale.position_percent(it.raft_ms), y, "mark", &raft)) }
+                g.zk { (plot_marker("zk", &scale.position_percent(it.zookeeper_ms), y, "mark", &zookeeper)) }
             }
         };
         let mut finding = format!(
             "With default timeouts, an unresponsive leader stalls writes for {} with raft and {} \
              with ZooKeeper.",
-            ms(default.raft_ms),
-            ms(default.zookeeper_ms)
+            format_duration(default.raft_ms),
+            format_duration(default.zookeeper_ms)
         );
         if let Some(equal) = equal {
-            let (raft, zookeeper) = (ms(equal.raft_ms), ms(equal.zookeeper_ms));
+            let (raft, zookeeper) =
+                (format_duration(equal.raft_ms), format_duration(equal.zookeeper_ms));
             finding += &format!(" In this run, the gaps were {raft} and {zookeeper}.");
         }
         let title = "Write gap when a leader hangs";
         let chart = plot(height, inner, &format!("{title}. {finding}"), "0 16px 26px 0", None);
-        let body = html! { (lead(finding)) (figure(title, "median", chart)) };
+        let body = html! { (lead_paragraph(finding)) (figure(title, "median", chart)) };
         section("timeouts", "Effect of timeouts", body)
     }
 
-    fn every(&self) -> Markup {
+    fn render_results_by_experiment(&self) -> Markup {
         let head = ["Passed", "Acknowledged", "Lost", "Duplicated", "Reordered"];
         let row = |report: &Report| -> Row {
-            let unobserved = Unobserved::of_any(report.runs.iter().map(|run| &run.unobserved));
-            let sum = |field: &str, of: fn(&Run) -> u64| {
-                unobserved.show(field, report.runs.iter().map(of).sum(), thousands)
+            let unobserved =
+                IncompleteMetrics::union(report.runs.iter().map(|run| &run.unobserved));
+            let sum = |field: &str, of: fn(&RepeatSummary) -> u64| {
+                unobserved.format_count(field, report.runs.iter().map(of).sum(), thousands)
             };
             let values = [
-                format!("{} of {}", report.count(Judgement::Pass), report.runs.len()),
+                format!(
+                    "{} of {}",
+                    report.count_with_verdict(VerdictKind::Pass),
+                    report.runs.len()
+                ),
                 sum("acknowledged", |run| run.acknowledged),
                 sum("lost", |run| run.checks.lost),
                 sum("duplicated", |run| run.checks.duplicated),
@@ -243,11 +259,11 @@ impl Suite {
             ];
             let name =
                 html! { a href={ (report.experiment) "/report.html" } { (report.experiment) } };
-            (report.verdict == Judgement::Fail, cells(name, values.map(Cell::number)))
+            (report.verdict == VerdictKind::Fail, cells(name, values.map(Cell::number)))
         };
         let rows: Vec<Row> = self.reports.iter().map(row).collect();
         let body = html! {
-            (lead("Select an experiment to open its full report."))
+            (lead_paragraph("Select an experiment to open its full report."))
             (table(&cells("Experiment", head.map(Cell::number)), &rows, None))
         };
         section("every", "Results by experiment", body)
@@ -256,24 +272,29 @@ impl Suite {
 
 /// Draws one experiment's ratio of ZooKeeper mode's stall to raft mode's, with its confidence
 /// interval.
-fn interval(it: &Compared, scale: Scale, ticks: &[f64]) -> Markup {
-    let label = format!("{}, between {} and {}", times(it.ratio), times(it.low), times(it.high));
+fn plot_confidence_interval(it: &ModeComparison, scale: Scale, ticks: &[f64]) -> Markup {
+    let label = format!(
+        "{}, between {} and {}",
+        format_ratio(it.ratio),
+        format_ratio(it.low),
+        format_ratio(it.high)
+    );
     html! {
         div.plot { svg role="img" aria-label=(label) {
-            rect.bandbox x=(scale.at(1.0 / BAND)) width=(scale.width(1.0 / BAND, BAND)) height="100%" {}
+            rect.bandbox x=(scale.position_percent(1.0 / BAND)) width=(scale.width(1.0 / BAND, BAND)) height="100%" {}
             @for tick in ticks {
                 @let class = if *tick == 1.0 { "base" } else { "grid" };
-                line x1=(scale.at(*tick)) x2=(scale.at(*tick)) y1="0" y2="100%" class=(class) {}
+                line x1=(scale.position_percent(*tick)) x2=(scale.position_percent(*tick)) y1="0" y2="100%" class=(class) {}
             }
-            line.ci x1=(scale.at(it.low)) x2=(scale.at(it.high)) y1="50%" y2="50%" {}
-            circle.dot cx=(scale.at(it.ratio)) cy="50%" r="4.5" {}
-            text.ink.halo x=(scale.at(it.high)) y="50%" dx="10" dy="4" { (times(it.ratio)) }
+            line.ci x1=(scale.position_percent(it.low)) x2=(scale.position_percent(it.high)) y1="50%" y2="50%" {}
+            circle.dot cx=(scale.position_percent(it.ratio)) cy="50%" r="4.5" {}
+            text.ink.halo x=(scale.position_percent(it.high)) y="50%" dx="10" dy="4" { (format_ratio(it.ratio)) }
         } }
     }
 }
 
-/// Formats a ratio, such as `2.5×`.
-fn times(ratio: f64) -> String {
+/// For example, `2.5×`.
+fn format_ratio(ratio: f64) -> String {
     match ratio {
         9.95.. => format!("{ratio:.0}×"),
         1.995.. => format!("{ratio:.1}×"),

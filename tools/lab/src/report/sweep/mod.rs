@@ -9,10 +9,10 @@ use std::path::PathBuf;
 use client::words::thousands;
 use serde::Serialize;
 
-use super::charts::{NO_BREAK, megabytes, ms, number};
-use super::data::{NotShown, Report, Run, median, together};
+use super::charts::{NO_BREAK, format_duration, format_megabytes, format_number};
+use super::data::{Caveat, RepeatSummary, Report, combine_verdicts, median};
 use crate::experiment::{Experiment, Metric, Sweep};
-use history::Judgement;
+use history::VerdictKind;
 
 /// The final report of a sweep. The field names are stable, because scripts read them.
 #[derive(Debug, Clone, Serialize)]
@@ -22,7 +22,7 @@ pub struct SweepReport {
     /// A short description of the experiment.
     pub about: String,
     /// The combined verdict of the whole sweep.
-    pub verdict: Judgement,
+    pub verdict: VerdictKind,
     /// The key of the experiment setting that the sweep varied, such as `load.acks`.
     pub setting: String,
     /// The path of the HTML report.
@@ -32,11 +32,11 @@ pub struct SweepReport {
     /// Whether the sweep was stopped before it completed.
     pub interrupted: bool,
     /// The results for each value of the setting that was run.
-    pub points: Vec<Point>,
+    pub points: Vec<SweepPoint>,
     /// One plot per metric.
     pub plots: Vec<Plot>,
     /// Caveats: what this run did not test or could not observe.
-    pub not_shown: Vec<NotShown>,
+    pub not_shown: Vec<Caveat>,
     /// The full report for each entry of `points`, in the same order.
     #[serde(skip)]
     pub(super) reports: Vec<Report>,
@@ -44,15 +44,15 @@ pub struct SweepReport {
 
 /// The results for one value of the varied setting.
 #[derive(Debug, Clone, Serialize)]
-pub struct Point {
+pub struct SweepPoint {
     /// The value that the sweep's varied setting had in these runs.
     pub value: String,
-    /// The combined verdict of the repetitions that ran with this value of the varied setting.
-    pub verdict: Judgement,
+    /// The combined verdict of the repeats that ran with this value of the varied setting.
+    pub verdict: VerdictKind,
     /// The path of the HTML report for this value of the varied setting.
     pub report: PathBuf,
-    /// The result of each repetition that ran with this value of the varied setting.
-    pub runs: Vec<Run>,
+    /// The result of each repeat that ran with this value of the varied setting.
+    pub runs: Vec<RepeatSummary>,
 }
 
 /// One metric as a function of the varied setting.
@@ -72,7 +72,7 @@ pub struct Series {
     pub id: String,
     /// The system's display name.
     pub name: String,
-    /// The metric's measurements for each value of the varied setting. Omits repetitions that were
+    /// The metric's measurements for each value of the varied setting. Omits repeats that were
     /// inconclusive or did not measure it.
     pub samples: Vec<Vec<f64>>,
     /// The median for each value of the varied setting. `null` where there is no sample.
@@ -85,7 +85,7 @@ pub struct Series {
 impl Metric {
     /// Returns four strings for the metric: its name in experiment files, its title, its unit and
     /// an explanation.
-    fn words(self) -> [&'static str; 4] {
+    fn labels(self) -> [&'static str; 4] {
         match self {
             Self::Outage => ["outage", "Outage", "ms", "the gap that the fault caused"],
             Self::WriteGap => {
@@ -127,22 +127,22 @@ impl Metric {
 
     /// The metric's name in experiment files.
     pub fn name(self) -> &'static str {
-        self.words()[0]
+        self.labels()[0]
     }
 
     /// A value with its unit, or `unknown`.
-    pub fn show(self, value: Option<f64>) -> String {
+    pub fn format_value(self, value: Option<f64>) -> String {
         let Some(value) = value else { return "unknown".into() };
-        match self.words()[2] {
-            "ms" => ms(value),
-            "MB" => megabytes(value),
-            "s" => format!("{}{NO_BREAK}s", number(value, 1)),
-            _ => thousands(number(value, 1)),
+        match self.labels()[2] {
+            "ms" => format_duration(value),
+            "MB" => format_megabytes(value),
+            "s" => format!("{}{NO_BREAK}s", format_number(value, 1)),
+            _ => thousands(format_number(value, 1)),
         }
     }
 
-    fn of(self, run: &Run) -> Option<f64> {
-        let known = |field: &str, value: f64| run.unobserved.known(field, value);
+    fn value_in(self, run: &RepeatSummary) -> Option<f64> {
+        let known = |field: &str, value: f64| run.unobserved.if_complete(field, value);
         match self {
             Self::Outage => run.outage_ms,
             Self::WriteGap => known("write_gap_ms", run.write_gap_ms),
@@ -160,7 +160,7 @@ impl Metric {
         }
     }
 
-    fn of_ensemble(self, run: &Run) -> Option<f64> {
+    fn zookeeper_value_in(self, run: &RepeatSummary) -> Option<f64> {
         match self {
             Self::Memory => Some(run.cost.zookeeper?.memory_mb),
             Self::Cpu => Some(run.cost.zookeeper?.cpu_s),
@@ -176,24 +176,26 @@ impl Plot {
             if series.iter().any(|known| known.id == system.id) {
                 continue;
             }
-            let samples = |of: fn(Metric, &Run) -> Option<f64>| -> Vec<Vec<f64>> {
-                let counts = |run: &&Run| run.is_of(system) && run.verdict != Judgement::Unknown;
+            let samples = |of: fn(Metric, &RepeatSummary) -> Option<f64>| -> Vec<Vec<f64>> {
+                let counts = |run: &&RepeatSummary| {
+                    run.ran_on(system) && run.verdict != VerdictKind::Unknown
+                };
                 let of_report = |it: &Report| {
                     it.runs.iter().filter(counts).filter_map(|run| of(metric, run)).collect()
                 };
                 reports.iter().map(of_report).collect()
             };
             let medians = |all: &[Vec<f64>]| all.iter().map(|it| median(it)).collect();
-            let values = samples(Metric::of);
+            let values = samples(Metric::value_in);
             series.push(Series {
                 id: system.id.clone(),
                 name: system.name.clone(),
                 medians: medians(&values),
-                zookeeper_medians: medians(&samples(Metric::of_ensemble)),
+                zookeeper_medians: medians(&samples(Metric::zookeeper_value_in)),
                 samples: values,
             });
         }
-        Self { metric, unit: metric.words()[2], series }
+        Self { metric, unit: metric.labels()[2], series }
     }
 }
 
@@ -215,7 +217,7 @@ impl SweepReport {
             [] => [Metric::Outage].into_iter().chain(lost.then_some(Metric::Lost)).collect(),
             chosen => chosen.to_vec(),
         };
-        let point = |(value, it): (&String, &Report)| Point {
+        let point = |(value, it): (&String, &Report)| SweepPoint {
             value: value.clone(),
             verdict: it.verdict,
             report: it.report.clone(),
@@ -224,20 +226,20 @@ impl SweepReport {
         Self {
             experiment: experiment.name.clone(),
             about: experiment.about.clone(),
-            verdict: together(verdicts.chain(interrupted.then_some(Judgement::Unknown))),
+            verdict: combine_verdicts(verdicts.chain(interrupted.then_some(VerdictKind::Unknown))),
             setting: sweep.setting.clone(),
             report,
             command,
             interrupted,
             points: sweep.values.iter().zip(&reports).map(point).collect(),
             plots: metrics.into_iter().map(|metric| Plot::new(metric, &reports)).collect(),
-            not_shown: NotShown::of_all(&reports),
+            not_shown: Caveat::unique_from_reports(&reports),
             reports,
         }
     }
 }
 
-impl Point {
+impl SweepPoint {
     /// The output directory name for a sweep value. The index keeps sanitized names unique.
     pub fn directory(index: usize, value: &str) -> String {
         let legal = |it: char| if it.is_ascii_alphanumeric() || it == '.' { it } else { '-' };

@@ -3,9 +3,11 @@
 
 use maud::{Markup, html};
 
-use super::{Plot, Point, Series, SweepReport};
-use crate::report::charts::{Scale, horizontal, mark, number, percent, plot, round_step, text};
-use crate::report::page::{MARKS, PLOT_STYLE, style_of};
+use super::{Plot, Series, SweepPoint, SweepReport};
+use crate::report::charts::{
+    Scale, format_number, horizontal_line, percent, plot, plot_marker, round_step, text,
+};
+use crate::report::page::{MARKS, PLOT_STYLE, system_css_class};
 
 /// The height of the plot area, in pixels.
 const HEIGHT: f64 = 240.0;
@@ -19,7 +21,7 @@ const DODGE: f64 = 8.0;
 
 /// Returns the x position of each sweep value, from 0 to 1, and whether the values are numeric.
 /// Points are connected by a line only on a numeric axis.
-fn positions(points: &[Point]) -> (Vec<f64>, bool) {
+fn x_positions(points: &[SweepPoint]) -> (Vec<f64>, bool) {
     let numbers = points.iter().map(|it| it.value.parse().ok().filter(|it: &f64| it.is_finite()));
     let numbers: Vec<f64> = numbers.collect::<Option<_>>().unwrap_or_default();
     let low = numbers.iter().copied().fold(f64::MAX, f64::min);
@@ -29,7 +31,7 @@ fn positions(points: &[Point]) -> (Vec<f64>, bool) {
         return ((0..points.len()).map(|it| (it as f64 + 0.5) / count).collect(), false);
     }
     let scale = Scale { from: low, to: high, log: low > 0.0 && high >= LOG_FACTOR * low };
-    (numbers.iter().map(|it| MARGIN + (1.0 - 2.0 * MARGIN) * scale.part(*it)).collect(), true)
+    (numbers.iter().map(|it| MARGIN + (1.0 - 2.0 * MARGIN) * scale.fraction(*it)).collect(), true)
 }
 
 impl Plot {
@@ -48,23 +50,26 @@ impl Plot {
     }
 
     /// The caption that explains the metric and the markers.
-    pub(super) fn detail(&self) -> String {
+    pub(super) fn caption(&self) -> String {
         let scale = if self.scale().0.log { ", log scale" } else { "" };
-        format!("{}; medians, with a pale mark for each repeat{scale}", self.metric.words()[3])
+        format!("{}; medians, with a pale mark for each repeat{scale}", self.metric.labels()[3])
     }
 }
 
 impl SweepReport {
     /// Renders the plot for embedding in the HTML report.
-    pub(super) fn chart(&self, of: &Plot) -> Markup {
-        let label =
-            format!("{} against {}. The table has the values.", of.metric.words()[1], self.setting);
-        plot(HEIGHT, self.drawing(of), &label, "8px 8px 46px 64px", None)
+    pub(super) fn render_chart(&self, of: &Plot) -> Markup {
+        let label = format!(
+            "{} against {}. The table has the values.",
+            of.metric.labels()[1],
+            self.setting
+        );
+        plot(HEIGHT, self.draw_plot(of), &label, "8px 8px 46px 64px", None)
     }
 
     /// The plot as an SVG document.
     pub(in crate::report) fn svg(&self, of: &Plot) -> String {
-        let title = format!("{}: {}", of.metric.words()[1], text::escape(&self.about));
+        let title = format!("{}: {}", of.metric.labels()[1], text::escape(&self.about));
         let top = 64.0 + 18.0 * of.series.len() as f64;
         let height = top + HEIGHT + 56.0;
         let document = html! {
@@ -74,29 +79,29 @@ impl SweepReport {
                 (MARKS)
                 rect.paper width="100%" height="100%" {}
                 (text("16", 24.0, &title, "ink b", 0))
-                (text("16", 42.0, of.detail(), "", 0))
+                (text("16", 42.0, of.caption(), "", 0))
                 @for (index, series) in of.series.iter().enumerate() {
-                    @let (style, y) = (style_of(&series.id), 62.0 + 18.0 * index as f64);
+                    @let (style, y) = (system_css_class(&series.id), 62.0 + 18.0 * index as f64);
                     g class=(style) {
-                        (mark(style, "22", y, "mark", ""))
+                        (plot_marker(style, "22", y, "mark", ""))
                         (text("34", y + 4.0, text::escape(&series.name), "c b", 0))
                     }
                 }
-                svg x="72" y=(top) width="624" height=(HEIGHT) overflow="visible" { (self.drawing(of)) }
+                svg x="72" y=(top) width="624" height=(HEIGHT) overflow="visible" { (self.draw_plot(of)) }
             }
         };
         document.into_string() + "\n"
     }
 
-    fn drawing(&self, of: &Plot) -> Markup {
-        let ((xs, _), (scale, ticks)) = (positions(&self.points), of.scale());
+    fn draw_plot(&self, of: &Plot) -> Markup {
+        let ((xs, _), (scale, ticks)) = (x_positions(&self.points), of.scale());
         html! {
             @for tick in ticks {
-                @let y = HEIGHT * (1.0 - scale.part(tick));
-                (horizontal("0", "100%", y, "grid"))
-                (text("0", y + 4.0, of.metric.show(Some(tick)), "e", -8))
+                @let y = HEIGHT * (1.0 - scale.fraction(tick));
+                (horizontal_line("0", "100%", y, "grid"))
+                (text("0", y + 4.0, of.metric.format_value(Some(tick)), "e", -8))
             }
-            (horizontal("0", "100%", HEIGHT, "base"))
+            (horizontal_line("0", "100%", HEIGHT, "base"))
             @for (index, (x, point)) in xs.iter().zip(&self.points).enumerate() {
                 @let class = if xs.len() > 5 && index % 2 == 1 { "m ink wide" } else { "m ink" };
                 (text(&percent(*x), HEIGHT + 20.0, text::escape(&point.label()), class, 0))
@@ -104,17 +109,17 @@ impl SweepReport {
             (text("50%", HEIGHT + 40.0, text::escape(&self.setting), "m", 0))
             @for (index, series) in of.series.iter().enumerate() {
                 @let shift = DODGE * (index as f64 - (of.series.len() - 1) as f64 / 2.0);
-                g class=(style_of(&series.id)) transform={ "translate(" (shift) ")" } {
-                    (self.series(of, series, index))
+                g class=(system_css_class(&series.id)) transform={ "translate(" (shift) ")" } {
+                    (self.draw_series(of, series, index))
                 }
             }
         }
     }
 
-    fn series(&self, of: &Plot, series: &Series, position: usize) -> Markup {
-        let ((xs, is_numeric), (scale, _)) = (positions(&self.points), of.scale());
-        let y = |value: f64| HEIGHT * (1.0 - scale.part(value));
-        let style = style_of(&series.id);
+    fn draw_series(&self, of: &Plot, series: &Series, position: usize) -> Markup {
+        let ((xs, is_numeric), (scale, _)) = (x_positions(&self.points), of.scale());
+        let y = |value: f64| HEIGHT * (1.0 - scale.fraction(value));
+        let style = system_css_class(&series.id);
         let mut line: Vec<(f64, Option<f64>)> =
             xs.iter().copied().zip(series.medians.clone()).collect();
         line.sort_by(|one, other| one.0.total_cmp(&other.0));
@@ -132,14 +137,14 @@ impl SweepReport {
         html! {
             @for pair in line.windows(2).filter(|_| is_numeric) {
                 @if let [(x1, Some(from)), (x2, Some(to))] = pair {
-                    line.span x1=(percent(*x1)) x2=(percent(*x2)) y1=(number(y(*from), 1)) y2=(number(y(*to), 1)) {}
+                    line.span x1=(percent(*x1)) x2=(percent(*x2)) y1=(format_number(y(*from), 1)) y2=(format_number(y(*to), 1)) {}
                 }
             }
             @for (index, x) in xs.iter().map(|it| percent(*it)).enumerate() {
-                @for sample in &series.samples[index] { (mark(style, &x, y(*sample), "pt pale", "")) }
+                @for sample in &series.samples[index] { (plot_marker(style, &x, y(*sample), "pt pale", "")) }
                 @if let Some(middle) = series.medians[index] {
-                    @let value = of.metric.show(Some(middle));
-                    (mark(style, &x, y(middle), "mark", &format!("{}: {value}", text::escape(&series.name))))
+                    @let value = of.metric.format_value(Some(middle));
+                    (plot_marker(style, &x, y(middle), "mark", &format!("{}: {value}", text::escape(&series.name))))
                     @if of.series.len() <= 2 && xs.len() <= 5 {
                         @let (class, dx, dy) = label_at(index);
                         (text(&x, y(middle) + dy, &value, &format!("{class} wide"), dx))

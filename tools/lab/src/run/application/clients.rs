@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{interval, sleep, timeout};
 
-use crate::client::{config, prompt_settings};
+use crate::client::{config, fast_failover_settings};
 use crate::experiment::Experiment;
 use crate::system::System;
 
@@ -24,12 +24,12 @@ const METADATA_TIMEOUT: Duration = Duration::from_secs(1);
 const PENDING_MAX: usize = 50_000;
 
 /// Produces numbered records to `application.input` until it is finished or dropped.
-pub(super) struct Input {
+pub(super) struct InputProducer {
     stop: oneshot::Sender<()>,
     task: JoinSet<()>,
 }
 
-impl Input {
+impl InputProducer {
     /// Starts the input producer. Returns once every partition has a record, so that the
     /// application always starts with a backlog.
     pub(super) async fn start(
@@ -38,7 +38,7 @@ impl Input {
         recording: &Recording,
     ) -> Result<Option<Self>> {
         let Some(topic) = experiment.application.input.clone() else { return Ok(None) };
-        let mut config = config(&system.bootstrap()?, &prompt_settings(system.session_ms()));
+        let mut config = config(&system.bootstrap()?, &fast_failover_settings(system.session_ms()));
         let producer: FutureProducer = config
             .set("enable.idempotence", "true")
             .create()
@@ -92,8 +92,9 @@ pub(super) async fn watch_leaders(bootstrap: Bootstrap, recording: Recording) {
     // Query the brokers round-robin, because an isolated broker has stale metadata.
     for broker in bootstrap.split(',').cycle() {
         sleep(LEADERS_INTERVAL).await;
-        let request =
-            async { Client::connect(&bootstrap.at(broker)).await?.cached_metadata(None).await };
+        let request = async {
+            Client::connect(&bootstrap.with_servers(broker)).await?.cached_metadata(None).await
+        };
         let Ok(Ok(metadata)) = timeout(METADATA_TIMEOUT, request).await else { continue };
         for topic in metadata.topics.iter().filter(|it| !it.is_internal) {
             for found in topic.partitions.iter().filter(|it| it.leader_id >= 0) {

@@ -10,37 +10,37 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use application::Verdict;
-use history::Judgement;
+use history::VerdictKind;
 use serde::Serialize;
 
-use super::cycle::Broken;
-use super::folder::Marks;
-use super::{Moment, Plan, Told};
-use crate::system::{System, Timeout};
-use repeat::Repeat;
+use super::cycle::FaultSummary;
+use super::folder::LogFilePositions;
+use super::{ProgressCallback, ProgressEvent, RunPlan};
+use crate::system::{DetectionTimeout, System};
+use repeat::ApplicationRunner;
 
-/// The result of one repetition of an experiment with a user's application. The field names are
-/// stable, because scripts read them.
+/// The result of one repeat with a user's application. The field names are stable, because scripts
+/// read them.
 #[derive(Debug, Clone, Serialize)]
-pub struct ApplicationRun {
+pub struct ApplicationResult {
     /// The system's id, such as `raft`.
     pub system_id: String,
     /// The system's display name.
     pub name: String,
-    /// Which repetition of the experiment this is, starting at 1.
+    /// Starts at 1.
     pub repeat: u32,
     /// The overall result (pass, fail or unknown). It combines the record checks, whether the
     /// faults took effect, the application's exit status, and the result of the `verify` command.
-    pub verdict: Judgement,
-    /// The reasons why this repetition of the experiment did not pass.
+    pub verdict: VerdictKind,
+    /// The reasons why this repeat did not pass.
     pub reasons: Vec<String>,
     /// The checker's findings on the produced and consumed records.
     #[serde(flatten)]
     pub records: Verdict,
     /// The injected faults.
-    pub faults: Vec<Broken>,
+    pub faults: Vec<FaultSummary>,
     /// The cluster's failure detection timeouts.
-    pub timeouts: Vec<Timeout>,
+    pub timeouts: Vec<DetectionTimeout>,
     /// One description per simulated region: its servers, and its one-way latency to each other
     /// region.
     pub regions: Vec<String>,
@@ -48,19 +48,19 @@ pub struct ApplicationRun {
     pub logs: PathBuf,
 }
 
-/// Runs the experiment's repetitions with the user's application, and ends early if the future
+/// Runs the experiment's repeats with the user's application, and ends early if the future
 /// `stopped` completes. Stops every process that it started.
 pub async fn run(
-    plan: &Plan,
-    told: Told<'_>,
+    plan: &RunPlan,
+    on_progress: ProgressCallback<'_>,
     stopped: impl Future<Output = ()>,
-) -> Result<Vec<ApplicationRun>> {
+) -> Result<Vec<ApplicationResult>> {
     let mut runs = Vec::new();
     let all = async {
         for number in &plan.repeats {
             for system in &plan.systems {
-                let run = one(plan, system, *number, told).await?;
-                told(Moment::ApplicationEnds(&run));
+                let run = run_repeat(plan, system, *number, on_progress).await?;
+                on_progress(ProgressEvent::ApplicationRepeatFinished(&run));
                 // Skip the remaining repeats if the application did not start, because they would
                 // fail the same way.
                 let has_started = !run.faults.is_empty();
@@ -84,33 +84,38 @@ pub async fn run(
     ended.map(|()| runs)
 }
 
-async fn one(
-    plan: &Plan,
+async fn run_repeat(
+    plan: &RunPlan,
     system: &Arc<dyn System>,
     number: u32,
-    told: Told<'_>,
-) -> Result<ApplicationRun> {
+    on_progress: ProgressCallback<'_>,
+) -> Result<ApplicationResult> {
     let (id, experiment) = (system.id(), &plan.experiment);
-    let logs = plan.folder.logs(&id, number)?;
-    told(Moment::Starts { system: system.name() });
-    let say = |what: &str| told(Moment::Told { system: &id, repeat: number, what });
-    let observed = Repeat::new(system, experiment, number, &logs, &say).run().await;
-    plan.folder.keep_application_history(&id, number, &observed.history)?;
+    let logs = plan.folder.create_log_directory(&id, number)?;
+    on_progress(ProgressEvent::ClusterStarting { system: system.name() });
+    let say =
+        |what: &str| on_progress(ProgressEvent::Message { system: &id, repeat: number, what });
+    let observed = ApplicationRunner::new(system, experiment, number, &logs, &say).run().await;
+    plan.folder.save_application_history(&id, number, &observed.history)?;
     let records = application::check(&observed.history);
-    let verdict = if observed.failures.is_empty() { records.judgement() } else { Judgement::Fail };
-    if verdict != Judgement::Pass && system.servers().is_ok() {
-        plan.folder.keep_logs(number, system.as_ref(), &Marks::default())?;
+    let verdict = if observed.failures.is_empty() { records.kind() } else { VerdictKind::Fail };
+    if verdict != VerdictKind::Pass && system.servers().is_ok() {
+        plan.folder.save_server_logs(number, system.as_ref(), &LogFilePositions::default())?;
     }
     let first_us = observed.faults.first().map_or(0, |it| it.at_us);
     let seconds = |at_us: u64| at_us.saturating_sub(first_us) as f64 / 1e6;
-    Ok(ApplicationRun {
+    Ok(ApplicationResult {
         system_id: id,
         name: system.name(),
         repeat: number,
         verdict,
         reasons: [observed.failures, records.reasons()].concat(),
         records,
-        faults: observed.faults.iter().map(|it| super::repeat::broken(it, &seconds)).collect(),
+        faults: observed
+            .faults
+            .iter()
+            .map(|it| super::repeat::summarize_fault(it, &seconds))
+            .collect(),
         timeouts: system.timeouts(),
         regions: experiment.topology.describe(&system.server_ids()),
         logs,

@@ -1,5 +1,5 @@
-//! Runs one repetition of an experiment with a user's application: starts the application, injects
-//! the faults, waits for the application to catch up, and reads all topics back.
+//! Runs one repeat with a user's application: starts the application, injects the faults, waits for
+//! the application to catch up, and reads all topics back.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -12,14 +12,14 @@ use application::{FindingKind, Progress, Proxy, Recording};
 use cluster::Role;
 use tokio::task::JoinSet;
 
-use super::clients::{Input, watch_leaders};
+use super::clients::{InputProducer, watch_leaders};
 use crate::client::{Topic, ensure_topics};
 use crate::experiment::{Experiment, Guarantee, Limits};
 use crate::publisher::RunClock;
-use crate::run::inject::{Injected, Injector, Notice, wait_until_healthy};
+use crate::run::inject::{FaultInjector, InjectedFault, InjectorEvent, wait_until_healthy};
 use crate::run::repeat::HEALTH_TIMEOUT;
-use crate::run::supervisor::{self, Supervisor};
-use crate::run::targets::Targets;
+use crate::run::supervisor::{self, ApplicationSupervisor};
+use crate::run::targets::TargetResolver;
 use crate::system::System;
 
 /// The default of `application.timeout_s`. It exceeds the consumer session timeout (45 s) and
@@ -29,32 +29,32 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long the application must produce no output records before it is assumed to have finished.
 const QUIET_US: u64 = 2_000_000;
 
-pub(super) struct Observed {
+pub(super) struct Observations {
     pub history: History,
-    pub faults: Vec<Injected>,
+    pub faults: Vec<InjectedFault>,
     /// Failures that the recorded traffic does not show, such as a cluster that did not recover.
     pub failures: Vec<String>,
 }
 
-pub(super) struct Repeat<'a> {
+pub(super) struct ApplicationRunner<'a> {
     system: &'a Arc<dyn System>,
     experiment: &'a Experiment,
     number: u32,
     directory: &'a Path,
-    told: &'a (dyn Fn(&str) + Sync),
+    on_progress: &'a (dyn Fn(&str) + Sync),
     timeout: Duration,
     recording: Recording,
-    faults: Vec<Injected>,
+    faults: Vec<InjectedFault>,
     failures: Vec<String>,
 }
 
-impl<'a> Repeat<'a> {
+impl<'a> ApplicationRunner<'a> {
     pub(super) fn new(
         system: &'a Arc<dyn System>,
         experiment: &'a Experiment,
         number: u32,
         directory: &'a Path,
-        told: &'a (dyn Fn(&str) + Sync),
+        on_progress: &'a (dyn Fn(&str) + Sync),
     ) -> Self {
         let timeout = Duration::from_secs(
             experiment.application.timeout_s.unwrap_or(DEFAULT_TIMEOUT_S).into(),
@@ -64,7 +64,7 @@ impl<'a> Repeat<'a> {
             experiment,
             number,
             directory,
-            told,
+            on_progress,
             timeout,
             recording: Recording::start(),
             faults: Vec::new(),
@@ -72,8 +72,8 @@ impl<'a> Repeat<'a> {
         }
     }
 
-    pub(super) async fn run(mut self) -> Observed {
-        if let Err(error) = self.observe().await {
+    pub(super) async fn run(mut self) -> Observations {
+        if let Err(error) = self.run_and_record().await {
             self.recording.mark_incomplete(format!("{error:#}"));
         }
         let Experiment { application, limits, load, .. } = self.experiment;
@@ -92,24 +92,28 @@ impl<'a> Repeat<'a> {
             write_p99_ms,
             ..Expectations::default()
         };
-        Observed {
+        Observations {
             history: self.recording.finish(expected),
             faults: self.faults,
             failures: self.failures,
         }
     }
 
-    async fn observe(&mut self) -> Result<()> {
+    async fn run_and_record(&mut self) -> Result<()> {
         let system = self.system.as_ref();
         self.start_cluster().await?;
         let proxy = self.start_proxy().await?;
-        let input = Input::start(system, self.experiment, &self.recording).await?;
+        let input = InputProducer::start(system, self.experiment, &self.recording).await?;
         let mut leaders = JoinSet::new();
         leaders.spawn(watch_leaders(system.bootstrap()?, self.recording.clone()));
         let command = self.experiment.application.command.clone();
-        let application =
-            Supervisor::start(command, proxy, self.recording.clone(), self.directory.into())?;
-        let exercised = self.exercise(&application, input).await;
+        let application = ApplicationSupervisor::start(
+            command,
+            proxy,
+            self.recording.clone(),
+            self.directory.into(),
+        )?;
+        let exercised = self.inject_faults_and_await_recovery(&application, input).await;
         match (application.exit_status(), exercised) {
             (Some(status), _) => {
                 let when = if self.faults.is_empty() {
@@ -130,13 +134,13 @@ impl<'a> Repeat<'a> {
             (None, Err(error)) => self.recording.mark_incomplete(format!("{error:#}")),
             (None, Ok(())) => {}
         }
-        (self.told)("stopping the application");
+        (self.on_progress)("stopping the application");
         application.stop().await;
-        (self.told)("reading back all records");
+        (self.on_progress)("reading back all records");
         application::read_back(&system.bootstrap()?, &self.recording)
             .await
             .context("cannot read the records back")?;
-        self.verify().await
+        self.run_verify_command().await
     }
 
     async fn start_cluster(&self) -> Result<()> {
@@ -171,12 +175,12 @@ impl<'a> Repeat<'a> {
         })?;
         for broker in brokers {
             let (here, there) = (application.region.as_deref(), topology.region_of(broker));
-            proxy.network().set_distance(
+            proxy.network().set_base_latency(
                 &Proxy::APPLICATION,
                 &broker.id,
                 topology.latency(here, there),
             );
-            proxy.network().set_distance(
+            proxy.network().set_base_latency(
                 &broker.id,
                 &Proxy::APPLICATION,
                 topology.latency(there, here),
@@ -185,11 +189,15 @@ impl<'a> Repeat<'a> {
         Ok(proxy)
     }
 
-    async fn exercise(&mut self, application: &Supervisor, input: Option<Input>) -> Result<()> {
-        (self.told)("waiting for the application");
+    async fn inject_faults_and_await_recovery(
+        &mut self,
+        application: &ApplicationSupervisor,
+        input: Option<InputProducer>,
+    ) -> Result<()> {
+        (self.on_progress)("waiting for the application");
         self.wait_for_start(application).await?;
-        self.inject(application).await?;
-        (self.told)("waiting for the application to catch up");
+        self.inject_faults(application).await?;
+        (self.on_progress)("waiting for the application to catch up");
         if let Err(error) = wait_until_healthy(self.system.as_ref(), HEALTH_TIMEOUT).await {
             self.failures.push(format!("the cluster did not recover: {error:#}"));
             bail!("the application had no chance to finish");
@@ -230,7 +238,7 @@ impl<'a> Repeat<'a> {
             .context("the application did not finish writing")
     }
 
-    async fn wait_for_start(&self, application: &Supervisor) -> Result<()> {
+    async fn wait_for_start(&self, application: &ApplicationSupervisor) -> Result<()> {
         let settings = &self.experiment.application;
         let missing = |it: &Progress| match (it.last_fetched_us, it.last_acknowledged_us) {
             _ if !it.has_connected => Some(
@@ -247,13 +255,13 @@ impl<'a> Repeat<'a> {
         started.with_context(|| {
             format!(
                 "the application {}",
-                self.recording.progress(|it| missing(it)).unwrap_or("started late")
+                self.recording.with_progress(|it| missing(it)).unwrap_or("started late")
             )
         })
     }
 
-    async fn inject(&mut self, application: &Supervisor) -> Result<()> {
-        let (topic, group, transactional_id) = self.recording.progress(|it| {
+    async fn inject_faults(&mut self, application: &ApplicationSupervisor) -> Result<()> {
+        let (topic, group, transactional_id) = self.recording.with_progress(|it| {
             (it.topic.clone(), it.groups.first().cloned(), it.transactional_id.clone())
         });
         let Experiment { application: settings, load, .. } = self.experiment;
@@ -265,14 +273,14 @@ impl<'a> Repeat<'a> {
                 "the topic {topic:?} lacks the experiment's topic settings; name it in application.topics"
             );
         }
-        let targets = Targets {
+        let targets = TargetResolver {
             system: self.system,
             topology: &self.experiment.topology,
             topic: topic.as_deref().unwrap_or_default(),
             group: group.as_deref(),
             transactional_id: transactional_id.as_deref(),
         };
-        let injector = Injector::new(
+        let injector = FaultInjector::new(
             self.experiment,
             self.number,
             targets,
@@ -282,10 +290,10 @@ impl<'a> Repeat<'a> {
         .await?;
         let mut has_exited = None;
         let faults = injector.run(|notice| {
-            if let Notice::Begins { what, .. } | Notice::Ended(what) = notice {
+            if let InjectorEvent::Begins { what, .. } | InjectorEvent::Ended(what) = notice {
                 has_exited.get_or_insert_with(|| application.exit_status().is_some());
                 self.recording.record(Event::Fault { what: what.into() });
-                (self.told)(what);
+                (self.on_progress)(what);
             }
         });
         let faults = faults.await?;
@@ -304,11 +312,11 @@ impl<'a> Repeat<'a> {
 
     async fn wait_for(
         &self,
-        application: &Supervisor,
+        application: &ApplicationSupervisor,
         is_done: impl Fn(&Progress) -> bool,
     ) -> Result<()> {
         let deadline = Instant::now() + self.timeout;
-        while !self.recording.progress(|it| is_done(it)) {
+        while !self.recording.with_progress(|it| is_done(it)) {
             if application.exit_status().is_some() || self.recording.is_full() {
                 bail!("the recording has ended");
             }
@@ -320,13 +328,13 @@ impl<'a> Repeat<'a> {
         Ok(())
     }
 
-    async fn verify(&mut self) -> Result<()> {
+    async fn run_verify_command(&mut self) -> Result<()> {
         let Some(line) =
             self.experiment.application.verify.as_ref().filter(|_| !self.faults.is_empty())
         else {
             return Ok(());
         };
-        (self.told)("running the verify command");
+        (self.on_progress)("running the verify command");
         let process = supervisor::spawn(
             &["sh", "-c", line],
             &self.system.bootstrap()?,

@@ -7,7 +7,7 @@ use crate::health::Health::{Degraded, Failing};
 use crate::health::Subject;
 
 impl Rules<'_> {
-    pub(super) fn advertised_addresses(&mut self) {
+    pub(super) fn check_advertised_addresses(&mut self) {
         let seen = self.seen;
         let mut advertisers: BTreeMap<String, Vec<i32>> = BTreeMap::new();
         for (id, broker) in seen.listing.iter().flat_map(|it| &it.brokers).filter(|it| !it.1.fenced)
@@ -23,16 +23,17 @@ impl Rules<'_> {
                 }
                 _ => continue,
             };
-            if let Some(reason) = self.add_servers(Failing, Subject::Brokers, &ids, (&what, &what))
+            if let Some(reason) =
+                self.add_for_servers(Failing, Subject::Brokers, &ids, (&what, &what))
             {
                 reason.advice("correct advertised.listeners");
             }
         }
     }
 
-    pub(super) fn rejected_brokers(&mut self) {
+    pub(super) fn check_rejected_brokers(&mut self) {
         let seen = self.seen;
-        let active = seen.direct().confirmed_active().and_then(|id| seen.reply_of(id));
+        let active = seen.direct_responses().confirmed_active().and_then(|id| seen.reply_of(id));
         for it in active.iter().flat_map(|(_, reply)| &reply.rejected_brokers) {
             let summary = format!(
                 "a process that advertises {} cannot register as broker {}",

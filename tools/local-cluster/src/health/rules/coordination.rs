@@ -2,16 +2,16 @@
 
 use client::words::{list, plural};
 
-use super::{Rules, broker_is_controller, some, were};
+use super::{Rules, abbreviated_list, broker_is_controller, count_with_verb};
 use crate::health::Health::{Degraded, Failing, Healthy};
-use crate::health::observation::{Relayed, failures};
-use crate::health::{Contact, Subject};
+use crate::health::observation::{RelayedQuorum, failures};
+use crate::health::{Reachability, Subject};
 use crate::status::{ControllerRole, ControllerStatus};
 
 const NO_ELECTIONS: &str = "metadata changes and leader elections are unavailable";
 
 impl Rules<'_> {
-    pub(super) fn store(&mut self) {
+    pub(super) fn check_store(&mut self) {
         let Some(problem) = &self.status.store_problem else { return };
         let severity = if self.status.controller.is_some() { Degraded } else { Failing };
         match problem.split_once(": ") {
@@ -20,11 +20,11 @@ impl Rules<'_> {
         };
     }
 
-    pub(super) fn ensemble(&mut self) {
+    pub(super) fn check_ensemble(&mut self) {
         let status = self.status;
         let unused: Vec<i32> = status.unused_zookeeper.iter().map(|it| it.id).collect();
         let verbs = ("is running but not used", "are running but not used");
-        if let Some(reason) = self.add_servers(Healthy, Subject::ZooKeeper, &unused, verbs) {
+        if let Some(reason) = self.add_for_servers(Healthy, Subject::ZooKeeper, &unused, verbs) {
             reason.advice("`janus stop zookeeper N` stops one");
         }
         let Some(ensemble) = &status.zookeeper else { return };
@@ -36,11 +36,11 @@ impl Rules<'_> {
         // connect string of an external ensemble may list only some of its servers.
         let is_own = self.seen.local.as_ref().is_some_and(|it| it.needs_own_ensemble);
         if down == all || (is_own && all - down < needed) {
-            let up = servers.iter().filter(|it| it.contact == Contact::Responding).count();
+            let up = servers.iter().filter(|it| it.contact == Reachability::Responding).count();
             match up < needed {
                 true => self
                     .add(Failing, Subject::ZooKeeper, "the ZooKeeper ensemble has no majority")
-                    .detail(format!("{up} of {all} responding, {}", are_needed(needed))),
+                    .detail(format!("{up} of {all} responding, {}", format_needed_count(needed))),
                 false => self
                     .add(Failing, Subject::ZooKeeper, "the ZooKeeper ensemble has no leader")
                     .detail("an election is in progress, or its servers cannot reach each other"),
@@ -48,7 +48,7 @@ impl Rules<'_> {
         } else {
             let ids: Vec<i32> = of_role("down").map(|it| it.id).collect();
             let reason =
-                self.add_servers(Degraded, Subject::ZooKeeper, &ids, ("is down", "are down"));
+                self.add_for_servers(Degraded, Subject::ZooKeeper, &ids, ("is down", "are down"));
             if let Some(reason) = reason.filter(|_| !is_own) {
                 reason.detail(list(of_role("down").map(|it| &it.endpoint)));
             }
@@ -59,18 +59,18 @@ impl Rules<'_> {
                  reach, and `srvr` in 4lw.commands.whitelist",
                 list(of_role("unknown").map(|it| &it.endpoint))
             );
-            let summary = format!("{} not checked", were(unknown, "ZooKeeper server"));
+            let summary = format!("{} not checked", count_with_verb(unknown, "ZooKeeper server"));
             self.skip(Subject::ZooKeeper, summary, detail);
         }
     }
 
-    pub(super) fn active_controller(&mut self) {
+    pub(super) fn check_active_controller(&mut self) {
         let (status, seen) = (self.status, self.seen);
         let is_known = match seen.relayed {
             _ if status.is_local || status.quorum.is_some() => true,
             _ if seen.named_cluster_id.is_some() => true,
-            Relayed::TimedOut => true,
-            Relayed::Unsupported => !broker_is_controller(seen),
+            RelayedQuorum::TimedOut => true,
+            RelayedQuorum::Unsupported => !broker_is_controller(seen),
             _ => false,
         };
         if !is_known || (status.controller.is_none() && status.store_problem.is_some()) {
@@ -97,7 +97,7 @@ impl Rules<'_> {
             }
             _ if all == 0 => {
                 let addresses: Vec<&String> = seen.controllers.keys().collect();
-                format!("none responds at {}", some(&addresses))
+                format!("none responds at {}", abbreviated_list(&addresses))
             }
             _ if up >= needed && lacks_ensemble => "an election needs the ensemble".to_owned(),
             _ if !is_zookeeper && (needed..all).contains(&up) => format!(
@@ -108,7 +108,7 @@ impl Rules<'_> {
                 "an election is in progress, or the controllers are not responding".to_owned()
             }
             _ if self.controllers.missing_votes.is_empty() => {
-                format!("{up} of {all} running, {}", are_needed(needed))
+                format!("{up} of {all} running, {}", format_needed_count(needed))
             }
             _ => format!(
                 "{up} of {all} can vote, {needed} needed; start the other voters or, if their disks are \
@@ -124,36 +124,39 @@ impl Rules<'_> {
         self.add(Failing, Subject::Controllers, summary).detail(detail).advice(NO_ELECTIONS);
     }
 
-    pub(super) fn other_controllers(&mut self) {
+    pub(super) fn check_other_controllers(&mut self) {
         let status = self.status;
         if status.controller.is_none() && status.store_problem.is_none() {
             return;
         }
         let is_down = |it: &ControllerStatus| it.role == ControllerRole::Down;
-        let hangs = |it: &ControllerStatus| it.contact == Contact::Silent;
+        let hangs = |it: &ControllerStatus| it.contact == Reachability::Silent;
         let mut add = |verbs, wanted: &dyn Fn(&ControllerStatus) -> bool| {
             let ids: Vec<i32> =
                 status.controllers.iter().filter(|it| wanted(it)).map(|it| it.id).collect();
-            self.add_servers(Degraded, Subject::Controllers, &ids, verbs);
+            self.add_for_servers(Degraded, Subject::Controllers, &ids, verbs);
         };
         add(("is down", "are down"), &|it| is_down(it) && !hangs(it));
         add(("does not respond", "do not respond"), &|it| is_down(it) && hangs(it));
         add(("rejects the cluster secret", "reject the cluster secret"), &|it| {
-            it.contact == Contact::Rejected
+            it.contact == Reachability::Rejected
         });
         add(
             ("is cut off from the active controller", "are cut off from the active controller"),
             &|it| {
                 it.role == ControllerRole::Standby
-                    && it.contact == Contact::Responding
+                    && it.contact == Reachability::Responding
                     && it.in_contact == Some(false)
             },
         );
         if status.controller.is_some() {
             for (id, command) in &self.controllers.missing_votes {
-                if let Some(reason) =
-                    self.add_servers(Degraded, Subject::Controllers, &[*id], ("has no vote", ""))
-                {
+                if let Some(reason) = self.add_for_servers(
+                    Degraded,
+                    Subject::Controllers,
+                    &[*id],
+                    ("has no vote", ""),
+                ) {
                     reason.advice(format!("run `{command}`"));
                 }
             }
@@ -162,7 +165,7 @@ impl Rules<'_> {
 
     /// Reports a quorum with fewer controllers than the brokers are configured with, as after
     /// `janus quorum recover` has removed the lost voters.
-    pub(super) fn missing_voters(&mut self) {
+    pub(super) fn check_missing_voters(&mut self) {
         let (status, seen) = (self.status, self.seen);
         let is_raft = status.mode.as_deref() == Some("raft")
             || seen.relayed.view().is_some_and(|it| it.has_fetch_times());
@@ -185,7 +188,7 @@ impl Rules<'_> {
             .detail = is_fragile.then(|| "it tolerates no failure".to_owned());
     }
 
-    pub(super) fn unchecked_coordination(&mut self) {
+    pub(super) fn report_skipped_coordination_checks(&mut self) {
         let (status, seen) = (self.status, self.seen);
         if status.is_local || self.controllers.reply.is_some() {
             return;
@@ -199,22 +202,22 @@ impl Rules<'_> {
             None => "pass --secret-file for a Janus cluster".to_owned(),
         };
         match &seen.relayed {
-            Relayed::NotAsked => {
+            RelayedQuorum::NotAsked => {
                 self.skip(Subject::Controllers, controllers, "no broker described them")
             }
-            Relayed::Denied => {
+            RelayedQuorum::Denied => {
                 let detail = "this requires Describe on the cluster; ACLs may also hide topics";
                 self.skip(Subject::Controllers, controllers, detail);
             }
-            Relayed::Unsupported if status.zookeeper.is_none() => {
+            RelayedQuorum::Unsupported if status.zookeeper.is_none() => {
                 let detail = "the brokers describe neither a quorum nor zookeeper.connect, which requires \
                               DescribeConfigs on the cluster";
                 self.skip(Subject::ZooKeeper, "the metadata store was not checked", detail);
             }
-            Relayed::Unsupported => {}
+            RelayedQuorum::Unsupported => {}
             // In raft mode, the controllers count as checked, because the last fetch times in the
             // DescribeQuorum response show which voters are alive.
-            Relayed::Described(view) if view.has_fetch_times() => {
+            RelayedQuorum::Described(view) if view.has_fetch_times() => {
                 if !self.controllers.are_reachable && seen.has_secret {
                     self.skip(
                         Subject::Controllers,
@@ -223,7 +226,7 @@ impl Rules<'_> {
                     );
                 }
             }
-            Relayed::Described(_) | Relayed::TimedOut => {
+            RelayedQuorum::Described(_) | RelayedQuorum::TimedOut => {
                 let summary = "standby controllers and any ZooKeeper ensemble were not checked";
                 self.skip(Subject::Controllers, summary, advice);
             }
@@ -231,6 +234,6 @@ impl Rules<'_> {
     }
 }
 
-fn are_needed(count: usize) -> String {
+fn format_needed_count(count: usize) -> String {
     format!("{count} {} needed", if count == 1 { "is" } else { "are" })
 }

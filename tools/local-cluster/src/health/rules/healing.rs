@@ -7,7 +7,7 @@ use super::Rules;
 use crate::health::{Health, Subject};
 
 impl Rules<'_> {
-    pub(super) fn healing(&mut self) {
+    pub(super) fn report_self_healing(&mut self) {
         let status = self.status.healing.as_ref();
         let Some(status) = status.filter(|it| **it != Status::Idle.to_string()) else { return };
         let reason = self.add(Health::Healthy, Subject::Brokers, status);

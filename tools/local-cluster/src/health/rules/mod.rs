@@ -6,9 +6,9 @@ use std::fmt::Display;
 use client::words::plural;
 
 use super::Health::{Failing, Healthy};
-use super::observation::{Observation, Relayed, failures};
-use super::quorum::Controllers;
-use super::{Contact, Health, Reason, Subject, Unchecked};
+use super::observation::{Observation, RelayedQuorum, failures};
+use super::quorum::QuorumAssessment;
+use super::{Finding, Health, Reachability, SkippedCheck, Subject};
 use crate::status::{ControllerRole, Status};
 use crate::view::PartitionView;
 
@@ -24,32 +24,32 @@ const NAMES_MAX: usize = 3;
 struct Rules<'a> {
     status: &'a Status,
     seen: &'a Observation,
-    controllers: &'a Controllers,
-    reasons: Vec<Reason>,
-    unchecked: Vec<Unchecked>,
+    controllers: &'a QuorumAssessment,
+    reasons: Vec<Finding>,
+    unchecked: Vec<SkippedCheck>,
 }
 
 /// Runs the health rules, and sets `health`, `problems`, `reasons` and `unchecked` in `status`.
-pub(super) fn apply(status: &mut Status, seen: &Observation, controllers: &Controllers) {
+pub(super) fn apply(status: &mut Status, seen: &Observation, controllers: &QuorumAssessment) {
     let mut rules = Rules { status, seen, controllers, reasons: Vec::new(), unchecked: Vec::new() };
-    if !rules.whole_cluster() {
-        rules.store();
-        rules.ensemble();
-        rules.active_controller();
-        rules.other_controllers();
-        rules.missing_voters();
-        rules.advertised_addresses();
-        rules.rejected_brokers();
-        rules.brokers();
-        rules.healing();
-        rules.unknown_brokers();
-        rules.disks();
-        rules.partitions();
-        rules.blocked_elections();
-        rules.unchecked_coordination();
-        rules.settings();
+    if !rules.check_whole_cluster() {
+        rules.check_store();
+        rules.check_ensemble();
+        rules.check_active_controller();
+        rules.check_other_controllers();
+        rules.check_missing_voters();
+        rules.check_advertised_addresses();
+        rules.check_rejected_brokers();
+        rules.check_brokers();
+        rules.report_self_healing();
+        rules.check_unknown_brokers();
+        rules.check_disks();
+        rules.check_partitions();
+        rules.check_blocked_elections();
+        rules.report_skipped_coordination_checks();
+        rules.check_settings();
     }
-    let uncompared = rules.uncompared();
+    let uncompared = rules.skipped_comparisons();
     let Rules { mut reasons, unchecked, .. } = rules;
     // Sort the findings by descending severity. The sort is stable, so within a severity each cause
     // stays before its effects.
@@ -61,7 +61,7 @@ pub(super) fn apply(status: &mut Status, seen: &Observation, controllers: &Contr
 
 /// Whether one of the brokers is the active controller, as in Apache Kafka with ZooKeeper.
 pub(super) fn broker_is_controller(seen: &Observation) -> bool {
-    matches!(seen.relayed, Relayed::Unsupported)
+    matches!(seen.relayed, RelayedQuorum::Unsupported)
         && seen.listing.as_ref().is_some_and(|it| it.controller_id.is_some())
 }
 
@@ -69,11 +69,11 @@ pub(super) fn broker_is_controller(seen: &Observation) -> bool {
 /// reported as offline instead.
 pub(super) fn is_under_min_isr(seen: &Observation, partition: &PartitionView) -> bool {
     partition.leader.is_some()
-        && partition.misses_replicas()
+        && partition.is_under_replicated()
         && seen.min_isr.get(&partition.topic).is_some_and(|min| partition.isr.len() < *min)
 }
 
-impl Reason {
+impl Finding {
     fn detail(&mut self, text: impl AsRef<str>) -> &mut Self {
         self.detail = Some(printable(text));
         self
@@ -86,9 +86,14 @@ impl Reason {
 }
 
 impl Rules<'_> {
-    fn add(&mut self, severity: Health, subject: Subject, summary: impl AsRef<str>) -> &mut Reason {
+    fn add(
+        &mut self,
+        severity: Health,
+        subject: Subject,
+        summary: impl AsRef<str>,
+    ) -> &mut Finding {
         let (summary, servers) = (printable(summary), Vec::new());
-        self.reasons.push(Reason {
+        self.reasons.push(Finding {
             severity,
             subject,
             servers,
@@ -101,13 +106,13 @@ impl Rules<'_> {
 
     /// Adds a finding such as `broker 2 is down` or `brokers 2 and 3 are down`. Does nothing for an
     /// empty list of servers.
-    fn add_servers(
+    fn add_for_servers(
         &mut self,
         severity: Health,
         subject: Subject,
         ids: &[i32],
         (one, many): (&str, &str),
-    ) -> Option<&mut Reason> {
+    ) -> Option<&mut Finding> {
         let kind = match subject {
             Subject::ZooKeeper => "zookeeper",
             Subject::Controllers => "controller",
@@ -116,7 +121,7 @@ impl Rules<'_> {
         let summary = match ids {
             [] => return None,
             [id] => format!("{kind} {id} {one}"),
-            _ => format!("{kind}s {} {many}", some(ids)),
+            _ => format!("{kind}s {} {many}", abbreviated_list(ids)),
         };
         let reason = self.add(severity, subject, summary);
         reason.servers = ids.to_vec();
@@ -124,7 +129,7 @@ impl Rules<'_> {
     }
 
     fn skip(&mut self, subject: Subject, summary: impl Into<String>, detail: impl AsRef<str>) {
-        self.unchecked.push(Unchecked {
+        self.unchecked.push(SkippedCheck {
             subject,
             summary: summary.into(),
             detail: printable(detail),
@@ -133,15 +138,17 @@ impl Rules<'_> {
 
     /// Reports a cluster-wide failure, such as no server running. Returns true if there is one, so
     /// that the caller skips the other rules.
-    fn whole_cluster(&mut self) -> bool {
+    fn check_whole_cluster(&mut self) -> bool {
         let (status, seen) = (self.status, self.seen);
         if status.is_local {
-            let is_down =
-                status.brokers.iter().all(|it| it.contact == Contact::Refused && it.pid.is_none())
-                    && status
-                        .controllers
-                        .iter()
-                        .all(|it| it.role == ControllerRole::Down && it.pid.is_none());
+            let is_down = status
+                .brokers
+                .iter()
+                .all(|it| it.contact == Reachability::Refused && it.pid.is_none())
+                && status
+                    .controllers
+                    .iter()
+                    .all(|it| it.role == ControllerRole::Down && it.pid.is_none());
             if is_down {
                 self.add(Failing, Subject::Cluster, "no server is running")
                     .advice("start the cluster with `janus up --detach`");
@@ -153,13 +160,13 @@ impl Rules<'_> {
         }
         let knows_controllers = seen.named_cluster_id.is_some();
         if knows_controllers {
-            self.store();
-            self.ensemble();
-            self.active_controller();
-            self.other_controllers();
+            self.check_store();
+            self.check_ensemble();
+            self.check_active_controller();
+            self.check_other_controllers();
         }
         let messages: Vec<&str> = failures(&seen.brokers).map(|it| it.message.as_str()).collect();
-        let advice = match failures(&seen.brokers).all(|it| it.contact == Contact::Refused) {
+        let advice = match failures(&seen.brokers).all(|it| it.contact == Reachability::Refused) {
             true => "check the address, and that the brokers are running",
             false if knows_controllers && status.controller.is_none() => {
                 "a broker that has restarted does not serve until a controller is active"
@@ -172,7 +179,7 @@ impl Rules<'_> {
             }
         };
         self.add(Failing, Subject::Brokers, "no broker is reachable")
-            .detail(some(&messages))
+            .detail(abbreviated_list(&messages))
             .advice(advice);
         let summary = match knows_controllers {
             true => "the disks and partitions were not checked",
@@ -189,12 +196,12 @@ fn printable(text: impl AsRef<str>) -> String {
 }
 
 /// Formats a count with its noun and verb: `1 broker was`, `2 brokers were`.
-fn were(count: usize, noun: &str) -> String {
+fn count_with_verb(count: usize, noun: &str) -> String {
     format!("{} {}", plural(count, noun), if count == 1 { "was" } else { "were" })
 }
 
 /// Formats the first few names, followed by the number of those omitted.
-fn some<T: Display>(names: &[T]) -> String {
+fn abbreviated_list<T: Display>(names: &[T]) -> String {
     let shown: Vec<String> = names.iter().take(NAMES_MAX).map(ToString::to_string).collect();
     match names.len() - shown.len() {
         0 => shown.join(", "),

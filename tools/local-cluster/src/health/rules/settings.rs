@@ -5,18 +5,18 @@ use std::collections::BTreeMap;
 
 use config::compared;
 
-use super::{Rules, printable, some};
+use super::{Rules, abbreviated_list, printable};
 use crate::health::Health::Healthy;
-use crate::health::{Subject, Unchecked};
+use crate::health::{SkippedCheck, Subject};
 use crate::state::{Role, ServerId};
 
 /// For one config key, maps each value to the servers that have it.
-type Holders = BTreeMap<String, Vec<ServerId>>;
+type ServersByValue = BTreeMap<String, Vec<ServerId>>;
 
 impl Rules<'_> {
-    pub(super) fn settings(&mut self) {
+    pub(super) fn check_settings(&mut self) {
         let seen = self.seen;
-        let mut keys: BTreeMap<(&str, Option<Role>), Holders> = BTreeMap::new();
+        let mut keys: BTreeMap<(&str, Option<Role>), ServersByValue> = BTreeMap::new();
         let mut record = |server: ServerId, key: &'static str, value: String| {
             let role = compared::PER_ROLE.contains(&key).then_some(server.role);
             keys.entry((key, role)).or_default().entry(value).or_default().push(server);
@@ -41,7 +41,11 @@ impl Rules<'_> {
             let mut groups = Vec::from_iter(holders);
             groups.sort_by_key(|(_, servers)| servers.len());
             let values = groups.iter().map(|(value, servers)| {
-                format!("{} on {}", if value.is_empty() { "empty" } else { value }, names(servers))
+                format!(
+                    "{} on {}",
+                    if value.is_empty() { "empty" } else { value },
+                    format_servers(servers)
+                )
             });
             let minority = groups[..groups.len() - 1].iter().flat_map(|it| &it.1);
             self.add(Healthy, Subject::Settings, format!("servers disagree on {key}"))
@@ -52,15 +56,16 @@ impl Rules<'_> {
     }
 
     /// Lists the running servers whose settings could not be read, and so were not compared by
-    /// [`Self::settings`].
-    pub(super) fn uncompared(&self) -> Vec<Unchecked> {
+    /// [`Self::check_settings`].
+    pub(super) fn skipped_comparisons(&self) -> Vec<SkippedCheck> {
         let (status, seen) = (self.status, self.seen);
         let brokers = status.brokers.iter().filter(|it| {
-            !it.contact.is_lost()
+            !it.contact.is_unresponsive()
                 && seen.configured.get(&it.id).is_none_or(|it| it.compared.is_empty())
         });
         let controllers = status.controllers.iter().filter(|it| {
-            !it.contact.is_lost() && seen.reply_of(it.id).is_none_or(|it| it.1.settings.is_empty())
+            !it.contact.is_unresponsive()
+                && seen.reply_of(it.id).is_none_or(|it| it.1.settings.is_empty())
         });
         let groups = [
             (
@@ -72,9 +77,9 @@ impl Rules<'_> {
                 "that needs --secret-file, and Janus 0.3.0 or later",
             ),
         ];
-        let describe = |(servers, detail): (Vec<ServerId>, &str)| Unchecked {
+        let describe = |(servers, detail): (Vec<ServerId>, &str)| SkippedCheck {
             subject: Subject::Settings,
-            summary: format!("the settings of {} were not compared", names(&servers)),
+            summary: format!("the settings of {} were not compared", format_servers(&servers)),
             detail: printable(detail),
         };
         groups.into_iter().filter(|it| !it.0.is_empty()).map(describe).collect()
@@ -82,11 +87,11 @@ impl Rules<'_> {
 }
 
 /// Formats a list of servers, such as `brokers 1, 2 and controller 101`.
-fn names(servers: &[ServerId]) -> String {
+fn format_servers(servers: &[ServerId]) -> String {
     let of_role = |role: Role| {
         let ids = Vec::from_iter(servers.iter().filter(|it| it.role == role).map(|it| it.id));
         let plural = if ids.len() == 1 { "" } else { "s" };
-        (!ids.is_empty()).then(|| format!("{role}{plural} {}", some(&ids)))
+        (!ids.is_empty()).then(|| format!("{role}{plural} {}", abbreviated_list(&ids)))
     };
     Vec::from_iter([Role::Broker, Role::Controller].into_iter().filter_map(of_role)).join(" and ")
 }
