@@ -7,6 +7,8 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
+use util::locks;
+
 const NAMES_MAX: usize = 1000;
 const RETENTION_MS: i64 = 60_000;
 

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use util::procinfo;
+
 /// The limit on in-flight requests per connection. At the limit, the connection is not read.
 pub const REQUESTS_PER_CONNECTION: usize = 64;
 

@@ -2,6 +2,7 @@
 //! the process's memory limit.
 
 use config::{Setting, Settings, setting};
+use util::procinfo;
 
 /// Pairs of (memory setting, divisor). Each setting's default is capped at the process's memory
 /// limit divided by the divisor. With a limit of 2 GiB or more, no default is reduced.

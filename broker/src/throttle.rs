@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use security::QuotaKey;
+use util::locks;
 
 use crate::clock::monotonic_ms;
 

@@ -12,13 +12,9 @@ use std::{fs, io};
 
 use anyhow::{Context, anyhow};
 use async_trait::async_trait;
-use serde::{Deserialize, Serialize};
-use tonic::service::Routes;
-use tracing::{info, warn};
-
 use config::directory::FormattedDirectory;
-use config::initial_users::{self, InitialUser};
-use config::{Settings, setting};
+use config::initial_users::InitialUser;
+use config::{Settings, initial_users, setting};
 use controller_core::quorum::{Quorum, StoreError};
 use controller_core::switch::StoreProvider;
 use grpc::ZnodeLease;
@@ -26,7 +22,11 @@ use metadata::switch::{FIRST_GENERATION, InitialVoter, StoreHint};
 use metadata::target::TargetContents;
 use metadata::{ClusterImage, Controller, ControllerId, Store, Uuid};
 use metadata_raft::{Groups, RaftConfig, Voter};
+use serde::{Deserialize, Serialize};
 use startup::Security;
+use tonic::service::Routes;
+use tracing::{info, warn};
+use util::atomic_file;
 
 use crate::{Failure, raft, zookeeper};
 

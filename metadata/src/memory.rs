@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use async_trait::async_trait;
 use tokio::sync::watch;
+use util::locks;
 
 use crate::{
     BATCH_BYTES_MAX, ClusterImage, CommitError, ControllerEpoch, ControllerId, Leadership,

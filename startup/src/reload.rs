@@ -13,6 +13,7 @@ use std::time::Duration;
 use grpc::auth::Secret;
 use telemetry::{Kind, MetricsPage};
 use tls::{Stores, TestHandshake};
+use util::locks;
 
 /// Reloads credentials when their files change. Its polling thread starts when the first one is
 /// registered, and stops when this is dropped.

@@ -11,6 +11,7 @@ use config::{
 use grpc::auth::Secret;
 use tls::{Acceptor, Connector, TestHandshake};
 use tokio::net::TcpListener;
+use util::text;
 
 use crate::listener::ListenerSecurity;
 use crate::reload::Reloader;

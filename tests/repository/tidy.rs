@@ -12,18 +12,8 @@ use crate::sources::{cargo, files, lines, names, nothing, sources};
 const MAY_USE_ALL: [&str; 4] = ["tests", "fuzz", "simulation", "mutant-servers"];
 
 /// Leaf crates that any other may use.
-const USABLE_BY_ALL: [&str; 10] = [
-    "atomic-file",
-    "authentication",
-    "locks",
-    "mutants",
-    "procinfo",
-    "recorder",
-    "resolver",
-    "security",
-    "text",
-    "tls",
-];
+const USABLE_BY_ALL: [&str; 7] =
+    ["authentication", "mutants", "recorder", "resolver", "security", "tls", "util"];
 
 /// The workspace crates that each remaining crate may depend on.
 ///
@@ -41,15 +31,12 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("grpc", &[]),
     ("resolver", &[]),
     ("config", &[]),
-    ("atomic-file", &[]),
-    ("locks", &[]),
+    ("util", &[]),
     ("mutants", &[]),
     ("security", &[]),
     ("authentication", &[]),
     ("tls", &[]),
-    ("text", &[]),
     ("disk-faults", &[]),
-    ("procinfo", &[]),
     ("recorder", &[]),
     ("telemetry", &[]),
     ("startup", &["config", "grpc", "telemetry"]),
@@ -185,7 +172,7 @@ const CIRCLES: &[(&str, &str, &str, &str)] = &[
 
 /// The source files that may call `rename`, each with its reason.
 const RENAMES: [(&str, &str); 6] = [
-    ("common/atomic-file/src/lib.rs", "replaces files for all other crates"),
+    ("common/util/src/atomic_file.rs", "replaces files for all other crates"),
     ("broker/log/src/disk.rs", "the files of logs have their own rules for removal"),
     ("broker/src/control/checkpoint.rs", "keeps the checkpoint from before a recovery"),
     ("common/config/src/kraft_directory.rs", "keeps the metadata log of an adopted cluster"),
@@ -328,7 +315,7 @@ fn records_are_removed_only_with_a_reason() {
     nothing("go through broker/log/src/removal.rs", found);
 }
 
-/// Files must be replaced through the `atomic-file` crate, because ad hoc code tends to omit the
+/// Files must be replaced through `util::atomic_file`, because ad hoc code tends to omit the
 /// fsync of the file or of its directory.
 #[test]
 fn files_are_replaced_only_through_atomic_file() {
@@ -341,18 +328,18 @@ fn files_are_replaced_only_through_atomic_file() {
         unused.retain(|file| *file != path);
         RENAMES.iter().all(|(file, _)| *file != path).then(|| (path, line.to_owned()))
     });
-    nothing("use common/atomic-file, or list the file in RENAMES", found);
+    nothing("use util::atomic_file, or list the file in RENAMES", found);
     assert!(unused.is_empty(), "these files rename nothing, take them off the list: {unused:?}");
 }
 
 #[test]
-fn only_the_locks_crate_handles_poisoning() {
+fn only_the_locks_module_handles_poisoning() {
     let calls = [".lock().expect(", ".read().expect(", ".write().expect(", "PoisonError"];
     let found = lines("").filter(|(place, line)| {
-        let is_exempt = place.starts_with("common/locks/") || place.contains("/tests/");
+        let is_exempt = place.starts_with("common/util/src/locks.rs") || place.contains("/tests/");
         !is_exempt && calls.iter().any(|call| line.contains(call))
     });
-    nothing("use common/locks", found);
+    nothing("use util::locks", found);
 }
 
 #[test]

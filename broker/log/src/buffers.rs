@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use locks::lock;
+use util::locks::lock;
 
 /// Smaller buffers are not pooled, because the allocator reuses them cheaply.
 const POOLED_BYTES_MIN: usize = 64 << 10;

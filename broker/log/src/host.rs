@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::OnceLock;
 use std::time::Instant;
 
+use util::procinfo;
 use uuid::Uuid;
 
 /// The size and free space of the file system that holds a directory.

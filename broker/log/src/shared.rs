@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use locks::lock;
+use util::locks::lock;
 
 use crate::buffers::BufferPool;
 use crate::disk::{DiskFile, StorageError};

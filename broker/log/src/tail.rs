@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use locks::lock;
+use util::locks::lock;
 
 /// The memory overhead in bytes of one cached append: its slots in the log's queue and the eviction
 /// queue, and a buffer header.

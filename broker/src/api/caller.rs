@@ -10,6 +10,7 @@ use metadata::BrokerId;
 use security::{Principal, Quotas, resolve_quota};
 use tokio::sync::Notify;
 use tokio::time::Instant;
+use util::locks;
 
 use super::rejected_batches::RejectedBatches;
 use crate::clock::monotonic_ms;

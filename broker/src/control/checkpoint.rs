@@ -17,6 +17,7 @@ use std::time::Duration;
 use metadata::identity::frame::{self, FrameError};
 use metadata::{ClusterImage, ControllerEpoch, Offset, Record};
 use tokio::time::{Instant, sleep, timeout_at};
+use util::{atomic_file, locks};
 
 use super::{ImagePublisher, PositionedImage};
 use crate::blocking;

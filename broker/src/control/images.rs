@@ -6,6 +6,7 @@ use metadata::identity::SeenMetadata;
 use metadata::{Broker, BrokerId, ClusterImage, ControllerEpoch, Offset, Position};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
+use util::locks;
 
 use super::deaths::BrokerFailures;
 

@@ -9,6 +9,7 @@ use futures::future::join_all;
 use metadata_zookeeper::{BrokerLease, BrokerLeaseConfig, OpenError as LeaseError, Security};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use util::locks;
 
 use super::Lease;
 use super::lease::LeaseSource;

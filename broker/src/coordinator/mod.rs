@@ -21,13 +21,14 @@ use std::sync::{Arc, RwLock};
 
 use coordinator_state::{Rejection, Shard};
 use futures::future::BoxFuture;
+use load::Loader;
+use serve::ShardEventLoop;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use util::locks;
 
 use crate::control::ImagePublisher;
 use crate::limits::{COORDINATOR_LOADS, COORDINATOR_QUEUE};
 use crate::replica::{LeadershipChange, Partition};
-use load::Loader;
-use serve::ShardEventLoop;
 
 /// A function that starts the network or background work that a coordinator's state machine (a
 /// [`Shard`]) requests. Dropping the returned future cancels the work.

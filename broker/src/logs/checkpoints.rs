@@ -13,6 +13,7 @@ use mutants::Mutant;
 use partition_log::checkpoint::CheckpointError;
 use partition_log::stray::Summary;
 use partition_log::{HighWatermarks, Log, StorageError, checkpoint};
+use util::locks;
 
 /// The topic name and partition index, which are the key in the checkpoint files.
 pub type PartitionName = (String, i32);

@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard};
 
 use tokio::sync::Notify;
+use util::locks;
 
 use super::budget::NoSpace;
 use super::placement::ReplicaKey;

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use metadata::Uuid;
 use partition_log::{Host, StorageError};
+use util::locks;
 
 use super::checkpoints::{CheckpointOffsets, LogDirectory, PartitionName};
 use super::health::DiskHealth;

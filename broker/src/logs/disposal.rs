@@ -4,12 +4,15 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use metadata::deletion_proof::{self, AssignmentChange};
-use metadata::{BrokerId, ClusterImage, DeletionProof, Record, TopicPartition, Uuid};
-use partition_log::stray::{self, Summary};
-use partition_log::{DeletedLog, Log, PartitionDirectory, StorageError};
+use metadata::deletion_proof::AssignmentChange;
+use metadata::{
+    BrokerId, ClusterImage, DeletionProof, Record, TopicPartition, Uuid, deletion_proof,
+};
+use partition_log::stray::Summary;
+use partition_log::{DeletedLog, Log, PartitionDirectory, StorageError, stray};
 use replica_state::{DeletionProofIndex, LogDisposition, UnassignedLog};
 use strays::Reason;
+use util::locks;
 
 use super::checkpoints::{CheckpointOffsets, LogDirectory, PartitionName, name_of};
 use super::directories::Directories;

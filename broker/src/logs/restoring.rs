@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use metadata::{BrokerId, ClusterImage};
 use partition_log::Log;
 use strays::StrayId;
+use util::locks;
 
 use super::checkpoints::{CheckpointOffsets, name_of};
 use super::directories::Directories;

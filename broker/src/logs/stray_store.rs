@@ -7,10 +7,11 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use metadata::{TopicPartition, Uuid};
 use mutants::RecoveryPath;
-use partition_log::stray::{self, AppendStrayError, SuffixBackup, Summary};
-use partition_log::{DeletedLog, LogError, PartitionDirectory, StorageError};
+use partition_log::stray::{AppendStrayError, SuffixBackup, Summary};
+use partition_log::{DeletedLog, LogError, PartitionDirectory, StorageError, stray};
 use serde::{Deserialize, Serialize};
 use strays::{Reason, Stray, StrayId};
+use util::locks;
 
 use super::budget::{CopyPurpose, NoSpace};
 use super::checkpoints::{CheckpointOffsets, PartitionName};

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 
 use security::AuditLog;
 use telemetry::{Counter, LogRateLimiter};
+use util::locks;
 
 pub use requests::{RequestStart, Requests};
 pub use traffic::{Traffic, TrafficByTopic};

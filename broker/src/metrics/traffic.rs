@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use telemetry::{Counter, Kind, MetricsPage};
+use util::locks;
 
 /// The traffic of one topic on this broker. All local replicas of the topic share it.
 #[derive(Debug, Default)]

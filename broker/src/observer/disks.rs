@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use partition_log::DiskSpace;
 use telemetry::{Kind, MetricsPage};
+use util::procinfo;
 
 use crate::metrics::Metrics;
 use crate::replica::Replicas;

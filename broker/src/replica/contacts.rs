@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 
 use metadata::BrokerId;
+use util::locks;
 
 /// The fetch times of each follower. The Fetch handler updates them, and the ISR task reads them.
 #[derive(Debug, Default)]

@@ -13,6 +13,7 @@ use kafka::Str;
 use metadata::{BrokerId, Uuid};
 use replica_state::{FetchParams, ReadOutcome, Session, SessionCache, WakeOn};
 use security::{Acls, Principal};
+use util::locks;
 
 use super::waiting::ReaderSignal;
 use super::{Partition, ReplicaError};

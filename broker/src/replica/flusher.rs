@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use config::{DynamicSettings, setting};
+use util::locks;
 
 use super::Partition;
 use crate::blocking;

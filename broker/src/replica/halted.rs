@@ -14,6 +14,7 @@ use metadata::{ClusterImage, ConfigResource};
 use replica_state::FollowerHalt;
 use strays::HaltedFollower;
 use tokio::sync::Notify;
+use util::locks;
 
 use super::{Partition, ReplicaError, ReplicaKey, Replicas, dynamic_settings};
 use crate::control::ImagePublisher;

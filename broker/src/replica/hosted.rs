@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuar
 use metadata::TopicPartition;
 use mutants::RecoveryPath;
 use strays::OfflineReplicaInfo;
+use util::locks;
 
 use super::{Partition, ReplicaError, ReplicaKey};
 use crate::logs::OpenError;

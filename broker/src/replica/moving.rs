@@ -3,12 +3,14 @@
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use config::{DynamicSettings, setting};
 use partition_log::relocation::CopyPass;
+use util::locks;
 
 use super::hosted::HostedReplicas;
 use super::states::LocalStates;

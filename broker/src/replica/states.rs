@@ -16,6 +16,7 @@ use metadata::{BrokerId, ClusterImage, Command, ControlError, ReplicaState};
 use mutants::Mutant;
 use tokio::sync::{Notify, watch};
 use tokio::time::{MissedTickBehavior, interval, sleep};
+use util::locks;
 
 use super::hosted::HostedReplicas;
 use super::{ReplicaKey, Replicas};

@@ -11,6 +11,7 @@ use std::time::Duration;
 use tls::HandshakeLimiter;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
+use util::locks;
 
 use crate::network::NetworkConfig;
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use kafka::Request;
 use metadata::{BrokerId, TopicPartition};
 use tokio::sync::{mpsc, oneshot};
+use util::locks;
 
 use crate::control::ImagePublisher;
 use crate::peer::{PeerConnection, PeerError, PeerOptions};

@@ -17,6 +17,7 @@ use std::net::SocketAddr;
 use std::sync::Mutex;
 
 use metadata::BrokerId;
+use util::locks;
 
 /// The connection and the time of each broker's latest WriteTxnMarkers request.
 #[derive(Debug, Default)]

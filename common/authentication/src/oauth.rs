@@ -4,6 +4,7 @@ use std::sync::RwLock;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use serde_json::Value;
+use util::locks;
 
 use crate::jwk::Key;
 use crate::{ConfigError, Error, Properties, property};

@@ -6,6 +6,7 @@ use std::sync::Mutex;
 
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine};
 use serde_json::{Value, json};
+use util::locks;
 
 use crate::oauth::{decode_jwt_part, provider_ssl_properties, time_ms};
 use crate::{ConfigError, Error, Properties, property};

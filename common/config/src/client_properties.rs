@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use util::text;
+
 use crate::properties;
 
 const BYTES_MAX: u64 = 4 << 20;

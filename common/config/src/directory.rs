@@ -4,18 +4,18 @@
 //! directory is rejected: a server that started on it could serve another cluster's records, or
 //! vote as a node whose disk was lost.
 
-use std::fmt;
-use std::fs::{self, File, TryLockError};
-use std::io;
+use std::fs::{File, TryLockError};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, fs, io};
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;
+use util::{atomic_file, text};
 use uuid::Uuid;
 
 use crate::properties;

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use security::{ScramCredential, ScramMechanism};
+use util::{atomic_file, text};
 
 pub const FILE: &str = "bootstrap-users";
 

@@ -4,10 +4,12 @@
 //! placeholder file replaces its metadata log directory. The placeholder keeps Kafka from starting
 //! with empty metadata, which would make it discard the partitions.
 
-use std::fs::{self, File};
-use std::io;
+use std::fs::File;
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use util::atomic_file;
 
 use crate::directory::{DirectoryError, KRAFT_BOOTSTRAP, KRAFT_LOG, LOCK, io_error, lock};
 

@@ -4,11 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
+use util::text;
+
 use crate::error::{ConfigError, ConfigErrors, Origin};
-use crate::listener_keys::{self, ListenerValue, known_key, parse_listener_key};
-use crate::providers::{self, Providers, is_provider_key};
-use crate::{Key, Settings, Source, Support, VariableKind, nearest, server_key, server_keys};
-use crate::{properties, setting};
+use crate::listener_keys::{ListenerValue, known_key, parse_listener_key};
+use crate::providers::{Providers, is_provider_key};
+use crate::{
+    Key, Settings, Source, Support, VariableKind, listener_keys, nearest, properties, providers,
+    server_key, server_keys, setting,
+};
 
 /// The environment variable that holds a comma-separated list of other variables whose values are
 /// taken literally, without backslash escapes.

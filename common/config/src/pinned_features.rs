@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use util::{atomic_file, text};
+
 use crate::properties;
 
 pub const FILE: &str = "bootstrap-features.properties";

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use regex::Regex;
+use util::text;
 
 use crate::client_properties;
 use crate::key::list_elements;

@@ -10,6 +10,8 @@ mod log;
 use std::sync::{LazyLock, Mutex, MutexGuard};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
+use util::locks;
+
 pub use event::{
     BrokerFailure, Cause, ControllerFailure, Epoch, Event, LeaderState, PartitionId, Position,
     Scope,

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
 use std::time::Duration;
 
+use util::locks;
+
 /// The maximum number of buckets, since clients can invent any number of ids. Further keys share
 /// one overflow bucket.
 const BUCKETS_MAX: usize = 100_000;

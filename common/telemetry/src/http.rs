@@ -24,6 +24,7 @@ use tls::{HandshakeLimiter, HandshakeSlot};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::timeout;
+use util::procinfo;
 
 use crate::{MetricsPage, events};
 

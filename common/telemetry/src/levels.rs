@@ -5,6 +5,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock};
 
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::{EnvFilter, Registry, reload};
+use util::locks;
 
 static CURRENT: OnceLock<Mutex<LogLevels>> = OnceLock::new();
 

@@ -4,6 +4,8 @@ use std::fmt::Arguments;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use util::locks;
+
 const WINDOW: Duration = Duration::from_secs(10);
 const LINES_PER_WINDOW: u64 = 10;
 

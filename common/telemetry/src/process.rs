@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use tokio::runtime::{Handle, RuntimeMetrics};
+use util::procinfo;
 
 use crate::{MetricsPage, RecentReadings};
 

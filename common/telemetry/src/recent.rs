@@ -3,6 +3,8 @@
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use util::locks;
+
 /// The minimum time between two stored readings.
 const WINDOW: Duration = Duration::from_secs(60);
 

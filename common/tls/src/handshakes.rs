@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, Timeout, timeout, timeout_at};
+use util::locks;
 
 const GRACE_PERIOD: Duration = Duration::from_secs(1);
 

@@ -10,11 +10,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use imbl::OrdMap;
+use metadata::{Broker, BrokerId, ClusterImage, Listener};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
-
-use metadata::{Broker, BrokerId, ClusterImage, Listener};
+use util::locks;
 
 const RETRY_BACKOFF: Duration = Duration::from_secs(2);
 

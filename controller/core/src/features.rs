@@ -9,13 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard};
 
 use futures::future::join_all;
-use mutants::Mutant;
-use tracing::info;
-
 use metadata::adopted::AdoptedMetadata;
 use metadata::control::{Server, SupportedLevelReport, UpdateFeatures};
 use metadata::features::{Build, INITIAL, JANUS_VERSION, Level, Levels, TABLE, level_of};
 use metadata::{ClusterImage, Command, ControllerId, Uuid};
+use mutants::Mutant;
+use tracing::info;
+use util::locks;
 
 use crate::peers::Peers;
 use crate::watch::Connections;

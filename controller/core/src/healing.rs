@@ -8,6 +8,7 @@ use std::time::Duration;
 use metadata::healing::{DiskUsage, Healer, Obstacle, Options, Status, UsageRequest};
 use metadata::{BrokerId, ClusterImage, Command, Uuid};
 use tokio::time::Instant;
+use util::locks;
 
 pub(crate) const STEP_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -7,11 +7,11 @@ use std::future::pending;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use metadata::{BrokerId, ClusterImage, Offset};
 use recorder::BrokerFailure;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
-
-use metadata::{BrokerId, ClusterImage, Offset};
+use util::locks;
 
 use crate::liveness::{BrokerProgress, Heartbeat, HeartbeatAction, Sessions};
 

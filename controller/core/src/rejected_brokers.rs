@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use tokio::time::Instant;
-
 use grpc::RejectedBroker;
 use metadata::control::RegisterBroker;
 use metadata::{BrokerId, ControlError, Uuid};
+use tokio::time::Instant;
+use util::locks;
 
 /// A rejected broker process is presumed to have exited after this long without a new attempt to
 /// register.

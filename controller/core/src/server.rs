@@ -8,6 +8,11 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::{Stream, StreamExt, stream};
+use grpc::auth::{AuthGuard, ConnectionAuth};
+use grpc::controller_server::ControllerServer;
+use grpc::{MESSAGE_BYTES_MAX, Tls};
+use telemetry::LogRateLimiter;
+use tls::{Acceptor, HandshakeLimiter, HandshakeSlot};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -17,12 +22,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
 use tonic::transport::server::Connected;
 use tracing::warn;
-
-use grpc::auth::{AuthGuard, ConnectionAuth};
-use grpc::controller_server::ControllerServer;
-use grpc::{MESSAGE_BYTES_MAX, Tls};
-use telemetry::LogRateLimiter;
-use tls::{Acceptor, HandshakeLimiter, HandshakeSlot};
+use util::procinfo;
 
 use crate::kafka_clients;
 use crate::service::ControllerService;

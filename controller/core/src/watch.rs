@@ -9,19 +9,19 @@ use std::ops::Deref;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
-use futures::Stream;
-use futures::stream;
-use tokio::sync::watch;
-use tonic::Status;
-
+use futures::{Stream, stream};
 use grpc::{Leases, MetadataBatch};
 use imbl::OrdMap;
-use metadata::deletion_proof::{self, AssignmentChange, DELETION_PROOFS_MAX};
+use metadata::deletion_proof::{AssignmentChange, DELETION_PROOFS_MAX};
 use metadata::features::DATA_SAFETY;
 use metadata::{
     BrokerId, ClusterImage, ControllerEpoch, DeletionProof, Offset, Position, Record, codec,
+    deletion_proof,
 };
 use mutants::Mutant;
+use tokio::sync::watch;
+use tonic::Status;
+use util::locks;
 
 use crate::epoch;
 

@@ -15,6 +15,7 @@ use std::path::Path;
 
 use crc_fast::CrcAlgorithm::Crc32Iscsi;
 use serde::{Deserialize, Serialize};
+use util::atomic_file;
 use uuid::Uuid;
 
 use crate::config::OpenError;

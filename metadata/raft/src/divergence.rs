@@ -8,6 +8,7 @@ use std::sync::Mutex;
 use metadata::identity::{Conflict, ConflictKind};
 use openraft::async_runtime::WatchReceiver;
 use tonic::Status;
+use util::locks;
 
 use crate::types::{LogId, Raft, Vote};
 

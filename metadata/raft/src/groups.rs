@@ -15,6 +15,7 @@ use grpc::raft_server::{Raft as Service, RaftServer};
 use grpc::{MESSAGE_BYTES_MAX, RaftFrame};
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Response, Status, Streaming};
+use util::locks;
 use uuid::Uuid;
 
 use crate::sender::HEADER;

@@ -16,6 +16,7 @@ use metadata::{ClusterImage, CommitError, ControllerEpoch, ModeRecord, Offset, R
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot};
 use tokio::sync::watch;
+use util::locks;
 
 use crate::snapshot::{self, SnapshotFile};
 use crate::storage::BlockingWork;

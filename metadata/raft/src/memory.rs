@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use util::locks;
 
 use crate::storage::{BlockingWork, Storage, closed};
 

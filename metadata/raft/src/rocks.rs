@@ -6,11 +6,11 @@
 //! The linked library can be as old as 7.8, so only functions of that version's C API may be
 //! called.
 
-use std::fs::{self, File, TryLockError};
-use std::io;
+use std::fs::{File, TryLockError};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, Mutex, RwLock};
+use std::{fs, io};
 
 use async_trait::async_trait;
 use crc_fast::{CrcAlgorithm, Digest};
@@ -18,6 +18,7 @@ use rocksdb::{
     BlockBasedOptions, Cache, ChecksumType, ColumnFamily, DB, DBCompressionType, IteratorMode,
     LogLevel, Options, ReadOptions, WriteBatch,
 };
+use util::locks;
 use uuid::Uuid;
 
 use crate::checkpoint::{Checkpoint, SyncPoint};

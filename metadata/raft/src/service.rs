@@ -15,6 +15,7 @@ use recorder::{Event, record};
 use serde::Serialize;
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
+use util::locks;
 
 use crate::divergence::DivergenceCheck;
 use crate::failover::{Failover, StreamGuard};

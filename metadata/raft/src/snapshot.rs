@@ -19,6 +19,7 @@ use crc_fast::CrcAlgorithm::Crc32Iscsi;
 use metadata::codec::{decode_records, encode_records};
 use metadata::{ClusterImage, ControllerEpoch, Offset, Record};
 use serde::{Deserialize, Serialize};
+use util::atomic_file;
 use uuid::Uuid;
 
 use crate::config::OpenError;

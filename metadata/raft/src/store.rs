@@ -16,32 +16,32 @@ use metadata::{
     ModeRecord, Offset, Position, Record, Uuid,
 };
 use openraft::errors::ClientWriteError;
-use openraft::impls::{ProgressResponder, leader_id_std::LeaderId};
+use openraft::impls::ProgressResponder;
+use openraft::impls::leader_id_std::LeaderId;
 use openraft::vote::RaftLeaderId;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tonic::service::interceptor::InterceptedService;
+use util::locks;
 
 use crate::addresses::AddressTracker;
-use crate::bootstrap;
 use crate::config::{OpenError, RaftConfig};
 use crate::database::{Database, IDENTITY, corrupt, unreadable};
 use crate::divergence::DivergenceCheck;
 use crate::failover::Failover;
 use crate::groups::Groups;
-use crate::joint_consensus;
-use crate::leadership;
 use crate::log::{LogStore, READ_BYTES_MAX};
 use crate::machine::{SharedState, State, StateMachine};
 use crate::peer::{PeerConnections, PeerFactory};
 use crate::rocks::Rocks;
 use crate::sender::RequestInterceptor;
 use crate::service::RaftService;
-use crate::snapshot::{self, SnapshotFile};
+use crate::snapshot::SnapshotFile;
 use crate::storage::{BlockingWork, Storage};
 use crate::thread::RaftThread;
 use crate::types::{ApplyResult, Batch, Raft};
 use crate::wire::Identity;
+use crate::{bootstrap, joint_consensus, leadership, snapshot};
 
 /// Limits how long an unresponsive disk can delay the controller's shutdown.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
+use util::locks;
 
 /// How long the shutdown waits for work that cannot be cancelled. A DNS lookup of a peer may take
 /// longer, but its result is no longer needed.

@@ -4,6 +4,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use util::locks;
 
 /// The same message is logged again after this time.
 const REPEAT_AFTER: Duration = Duration::from_secs(30);

@@ -10,6 +10,7 @@ use std::time::Duration;
 use metadata::identity::Conflict;
 use metadata::{BrokerId, ControllerEpoch, ControllerId, Leadership, ModeRecord};
 use tokio::sync::watch;
+use util::locks;
 use zookeeper_client::Client;
 
 /// A term in which this controller was elected.

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::pin::pin;
-use std::sync::Arc;
-use std::sync::Mutex as SyncMutex;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex as SyncMutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -19,6 +18,7 @@ use metadata::{
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use util::locks;
 
 use crate::commit::{self, CommitCursor, WriteError};
 use crate::config::{Ensemble, OpenError, ZooKeeperConfig};
@@ -26,8 +26,8 @@ use crate::credentials::UnprotectedCredentials;
 use crate::election::{Election, Request};
 use crate::leadership::{ElectionState, Term};
 use crate::load::{self, LoadedMetadata};
-use crate::znodes::Znode;
-use crate::znodes::plan::{self, CHANGES_BYTES_MAX, Change, Limits, TooLarge, Transaction};
+use crate::znodes::plan::{CHANGES_BYTES_MAX, Change, Limits, TooLarge, Transaction};
+use crate::znodes::{Znode, plan};
 
 /// A transaction whose outcome is still unknown after this time is abandoned.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -11,6 +11,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
+use util::locks;
 
 pub use crate::secret::{Secret, SecretError, SecretHandle};
 

@@ -10,6 +10,8 @@ use std::path::Path;
 use std::sync::{Arc, RwLock, RwLockReadGuard, Weak};
 use std::{fmt, io};
 
+use util::{locks, text};
+
 /// The minimum length of the cluster secret. A shorter one could be guessed.
 const SECRET_BYTES_MIN: usize = 16;
 const SECRET_BYTES_MAX: u64 = 4096;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
+use util::locks;
 
 /// How long to wait for a DNS lookup before falling back to the host's last known addresses.
 const SLOW_LOOKUP: Duration = Duration::from_millis(20);

@@ -3,17 +3,19 @@
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
+use util::locks;
 
 use crate::cluster::Mode;
 use crate::coverage::Coverage;
-use crate::history::{self, FaultFamily, History, generate};
-use crate::phases;
-use crate::supervisor::{self, Limits};
+use crate::history::{FaultFamily, History, generate};
+use crate::supervisor::Limits;
 use crate::worker::{Job, Worker};
+use crate::{history, phases, supervisor};
 
 pub const NO_PANIC: &str = "nothing panics while it holds the lock";
 

@@ -2,9 +2,11 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
 use mutants::Mutant;
+use util::locks;
 
 use crate::campaign::{Campaign, NO_PANIC, RunResult, write};
 use crate::cluster::Mode;

@@ -3,9 +3,9 @@
 //! A broker that receives a metadata delta that does not match its image logs an error and requests
 //! a full image. Clients are unaffected, but it indicates a controller bug.
 
-use std::fmt::{self, Write};
-use std::io;
+use std::fmt::Write;
 use std::sync::Mutex;
+use std::{fmt, io};
 
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
@@ -14,6 +14,7 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
+use util::locks;
 
 use crate::system_calls;
 

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use util::words::plural;
 
 use crate::wait::{RetryState, WaitPolicy};
-use crate::words::plural;
 use crate::{Client, PartitionName};
 
 /// How long to wait, after replicas have made progress, before measuring their log sizes again.

@@ -6,9 +6,9 @@ use kafka::ErrorCode;
 use kafka::messages::describe_quorum::{PartitionData, TopicData};
 use kafka::messages::metadata::{MetadataResponsePartition, MetadataResponseTopic};
 use kafka::messages::{DescribeQuorumRequest, MetadataResponse};
+use util::words::plural;
 
 use crate::internal_topics::OFFSETS_TOPIC;
-use crate::words::plural;
 use crate::{Client, LONG_WAIT, Resource};
 
 /// The metadata topic, which a DescribeQuorum request must name.

@@ -36,7 +36,6 @@ mod throttle;
 mod topics;
 pub mod transactions;
 mod wait;
-pub mod words;
 
 pub use acls::acl_creation;
 pub use bootstrap::Bootstrap;

@@ -6,11 +6,12 @@
 //! and the consumer is not counted.
 
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
-use std::thread;
+use std::{io, thread};
 
 use anyhow::{Context, Result};
+use util::procinfo;
 
 use crate::load::PARTITIONS;
 use crate::pages::PrefaultedPages;

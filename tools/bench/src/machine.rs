@@ -4,9 +4,9 @@ use std::fmt;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
-use serde::Serialize;
-
 use cluster::{Role, cpu_ticks};
+use serde::Serialize;
+use util::procinfo;
 
 use crate::cluster::Server;
 

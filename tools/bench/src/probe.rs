@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use ::client::words::plural;
 use ::client::{Bootstrap, Connection};
 use anyhow::{Context, Result, bail};
 use kafka::messages::metadata::{MetadataRequest, MetadataRequestTopic, MetadataResponse};
@@ -14,6 +13,7 @@ use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::error::RDKafkaErrorCode;
 use tokio::net::TcpStream;
+use util::words::plural;
 
 use crate::cluster::{Cluster, Server};
 use crate::load::consumer::SharedState;

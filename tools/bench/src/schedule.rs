@@ -19,20 +19,16 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use client::words::plural;
+use util::words::plural;
 
-use crate::acls;
 use crate::calibration::Calibration;
 use crate::cluster::Cluster;
-use crate::hang;
 use crate::load::{consumer, producer};
 use crate::machine::Machine;
-use crate::measure;
-use crate::probe;
-use crate::replay;
 use crate::report::{Failure, Report, Rows, Side, Verdict};
 use crate::scenario::{Compression, ReplayWorkload, Scenario, Targets};
 use crate::workload::{WorkloadSizes, load_of};
+use crate::{acls, hang, measure, probe, replay};
 
 /// How many seconds to idle before the scenario that creates thousands of partitions. Ext4 without
 /// a journal does not reuse a deleted inode for six minutes, and scans all such inodes whenever it

@@ -11,7 +11,7 @@ use clap::ValueEnum;
 use comfy_table::{Cell, Color, ContentArrangement, presets};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
-use text::{escape, escape_bytes, escape_json, escape_lines};
+use util::text::{escape, escape_bytes, escape_json, escape_lines};
 
 use crate::Usage;
 

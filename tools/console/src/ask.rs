@@ -11,6 +11,7 @@ use kafka::messages::DescribeLogDirsRequest;
 use kafka::messages::describe_log_dirs::DescribableLogDirTopic;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json, to_value};
+use util::locks;
 
 use crate::headline::Headline;
 use crate::layout::{Layout, TopicPartition};

@@ -6,7 +6,6 @@ use std::time::UNIX_EPOCH;
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use client::placement::{balance, place};
-use client::words::count;
 use client::{
     ADMIN_TIMEOUT_MS, Change as Setting, Client, NewTopic, Position, Resource, check,
     partition_of_key,
@@ -17,6 +16,7 @@ use kafka::messages::produce::{PartitionProduceData, TopicProduceData};
 use records::{BatchBuilder, Record};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use util::words::count;
 
 use crate::observe::ClusterMonitor;
 

@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use client::words::{capitalize, count};
 use cluster::{BrokerState, Finding, Health, Status, Subject};
 use serde::Serialize;
+use util::words::{capitalize, count};
 
 use crate::layout::Topic;
 use crate::watch::ClusterModel;

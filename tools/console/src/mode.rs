@@ -9,6 +9,7 @@ use anyhow::{Context, Result, bail};
 use cluster::{LocalCluster, Mode};
 use serde_json::Value;
 use tokio::process::Command;
+use util::locks;
 
 use crate::observe::{ClusterMonitor, now_ms};
 use crate::watch::ModeSwitch;

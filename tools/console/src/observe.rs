@@ -22,6 +22,7 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
 use tokio::task::{AbortHandle, JoinSet};
+use util::locks;
 
 use crate::layout::{Layout, TopicPartition};
 use crate::links::{AnyBrokerConnection, BrokerConnection, BrokerConnections};

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use client::words::{count, duration};
 use serde::Serialize;
+use util::words::{count, duration};
 
 use crate::flow::ProduceRate;
 use crate::layout::{Layout, TopicPartition};

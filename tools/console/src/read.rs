@@ -338,7 +338,7 @@ impl<'a> Reader<'a> {
                     missing.filter(|it| found.iter().all(|(id, _)| id != it)).collect();
                 bail!(
                     "the leader is not available for partition {} of '{name}'",
-                    client::words::list(missing)
+                    util::words::list(missing)
                 );
             }
             tokio::time::sleep(RETRY_INTERVAL).await;

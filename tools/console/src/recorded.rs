@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use client::words::{count, duration};
 use recorder::{BrokerFailure, Cause, Cursor, Event, EventPage};
+use util::words::{count, duration};
 
 use crate::events::{self, Change, Source};
 

@@ -2,9 +2,9 @@
 
 use std::fmt::Write;
 
-use client::words::{bytes, duration, thousands};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use util::words::{bytes, duration, thousands};
 
 use crate::headline::StatusIcon;
 use crate::view::{BrokerRow, GroupRow, TopicRow, View};

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use client::DiskUsage;
-use client::words::{brokers, capitalize, count};
 use cluster::{Health, Mode, Status};
 use serde::Serialize;
 use serde_json::Value;
+use util::words::{brokers, capitalize, count};
 
 use crate::events::{Change, Event, EventList, Source};
 use crate::flow::{GroupProgress, ProduceRate, STEPS_MAX};
@@ -258,7 +258,7 @@ impl ClusterModel {
     fn apply_layout(&mut self, now_ms: u64, layout: Layout) -> bool {
         let was_silent = self.silence.take();
         if let Some((since_ms, _)) = &was_silent {
-            let silent = client::words::duration(now_ms.saturating_sub(*since_ms));
+            let silent = util::words::duration(now_ms.saturating_sub(*since_ms));
             if self.layout.cluster_id.is_some() {
                 self.add_event(now_ms, false, format!("Reconnected to the cluster after {silent}"));
             }
@@ -370,7 +370,7 @@ impl ClusterModel {
             outage.observe_layout(now_ms, &self.layout, serving.contains(&outage.broker));
             let (broker, away) = (outage.broker, now_ms.saturating_sub(outage.at_ms));
             if !was_back && outage.back_ms.is_some() {
-                let away = client::words::duration(away);
+                let away = util::words::duration(away);
                 returns.push((broker, format!("Broker {broker} is back after {away}")));
             }
             if outage.in_sync_ms.is_some() {

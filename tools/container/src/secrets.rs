@@ -5,6 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use config::LITERAL_VARIABLES;
+use util::text;
 
 /// Where the Apache and Confluent images expect key stores and password files.
 pub const DIRECTORY: &str = "/etc/kafka/secrets";

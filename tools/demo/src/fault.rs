@@ -7,10 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use locks::lock;
-use tokio::sync::mpsc;
-
 use lab::publisher::{RunClock, SharedGaps};
+use tokio::sync::mpsc;
+use util::locks::lock;
 
 /// A fault's action. It returns a description, such as `killed broker 2, pid 4711`.
 pub type FaultFuture = Pin<Box<dyn Future<Output = anyhow::Result<String>> + Send>>;

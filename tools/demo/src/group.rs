@@ -11,15 +11,15 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use ::client::Bootstrap;
-use ::client::words::plural;
 use anyhow::Context;
+use lab::client::{self, Settings};
+use lab::publisher::RunClock;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::message::{BorrowedMessage, Message};
 use serde::Serialize;
 use tokio::task::JoinHandle;
-
-use lab::client::{self, Settings};
-use lab::publisher::RunClock;
+use util::locks;
+use util::words::plural;
 
 use crate::event::{PublishedEvent, Topic};
 use crate::ledger::{DeliveryLedger, RecordPosition};

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use locks::lock;
+use util::locks::lock;
 
 use crate::event::{PublishedEvent, Topic};
 use crate::fraud::{Detector, TimeResolution};

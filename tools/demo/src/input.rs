@@ -165,7 +165,7 @@ pub fn inspect(path: &Path, hints: FormatHints<'_>) -> Result<ReplayPlan, InputE
     let decided = plan.formats.choose_formats(&plan.columns);
     summary.remarks = decided.map_err(|(line, problem)| row_error(path, line, problem))?;
     if let Layout::Csv { lines_above_header: lines @ 1.., .. } = plan.layout {
-        let lines = client::words::plural(lines, "line");
+        let lines = util::words::plural(lines, "line");
         summary.remarks.push(format!("{lines} above the header skipped"));
     }
     if let Some(line) = rows.windows_1252_line() {

@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::sync::Mutex;
 
-use locks::lock;
 use serde::Serialize;
+use util::locks::lock;
 
 use crate::analytics::AnalyticsReport;
 use crate::groups::Groups;

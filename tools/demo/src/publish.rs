@@ -7,12 +7,11 @@ use std::time::Duration;
 
 use ::client::Bootstrap;
 use anyhow::Context;
-use locks::lock;
-
 use lab::client;
 use lab::publisher::{
     DeliveryOutcome, DeliveryTag, OutgoingRecord, Publisher, SendSchedule, SharedGaps,
 };
+use util::locks::lock;
 
 use crate::event::{PublishedEvent, Topic};
 use crate::input::PurchaseReader;

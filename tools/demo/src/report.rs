@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use client::words::{count, plural};
 use serde::Serialize;
-use text::escape;
+use util::text::escape;
+use util::words::{count, plural};
 
 use crate::analytics::AnalyticsReport;
 use crate::fraud::FraudSignal;
@@ -253,7 +253,7 @@ fn percent(share: Option<f64>) -> String {
 pub(crate) fn thousands(number: f64, decimals: usize) -> String {
     // Add 0.0 so that -0.0, which is the sum of an empty list of floats, is not printed with a
     // minus sign.
-    client::words::thousands(format!("{:.decimals$}", number + 0.0))
+    util::words::thousands(format!("{:.decimals$}", number + 0.0))
 }
 
 #[cfg(test)]

@@ -9,26 +9,24 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use ::client::Bootstrap;
-use ::client::words::plural;
 use anyhow::{Context, ensure};
-use locks::lock;
-use rdkafka::Message;
-use tokio::sync::mpsc;
-use tokio::task::JoinSet;
-
 use lab::client::{self, Settings};
 use lab::final_read::{self, ReadOutcome, ReadRange};
 use lab::gap::{GapTracker, PhaseGap};
 use lab::publisher::{RunClock, SendSchedule, SharedGaps};
+use rdkafka::Message;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use util::locks::lock;
+use util::words::plural;
 
 use crate::event::{PublishedEvent, Topic};
 use crate::fault::{FaultAction, FaultEvent, FaultOutcome, run_faults};
 use crate::fraud::TimeResolution;
 use crate::group::{GroupContext, GroupReport};
 use crate::groups::{FraudProcessor, Groups};
-use crate::input;
 use crate::ledger::{DeliveryLedger, RecordPosition};
-use crate::picture::{self, ShopSnapshot};
+use crate::picture::ShopSnapshot;
 use crate::publish::{PartitionCounts, PublishTask, Source, producer_settings};
 use crate::readback::LiveDeliveryCheck;
 use crate::recommendations::Recommendations;
@@ -36,6 +34,7 @@ use crate::report::Report;
 use crate::screen::{ProgressEvent, ProgressStats};
 use crate::shoppers::{Pattern, ShopperGenerator};
 use crate::verdict::Observations;
+use crate::{input, picture};
 
 /// Partitions of each topic.
 const PARTITIONS: i32 = 6;

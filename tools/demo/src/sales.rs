@@ -4,8 +4,8 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
-use locks::lock;
 use serde::Serialize;
+use util::locks::lock;
 
 use crate::analytics::Analytics;
 use crate::event::{Action, Event, PublishedEvent};

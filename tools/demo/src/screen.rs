@@ -3,7 +3,8 @@
 use std::fmt;
 use std::io::Write;
 
-use client::words::plural;
+use util::text;
+use util::words::plural;
 
 use crate::report::thousands;
 

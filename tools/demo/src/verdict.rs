@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use client::words::plural;
 use lab::gap::PhaseGap;
+use util::words::plural;
 
 use crate::analytics::AnalyticsReport;
 use crate::fault::FaultOutcome;

@@ -3,13 +3,14 @@
 //! The preloaded `disk-faults` library injects errors and delays inside the server's process. For
 //! data loss and bit flips, this module modifies the files of a killed server.
 
-use std::fs::{self, File};
-use std::io;
+use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use cluster::FaultyDisk;
 use rand::RngExt;
+use util::atomic_file;
 
 use crate::experiment::DiskFault;
 

@@ -6,13 +6,12 @@ use std::fs;
 use anyhow::{Context, Result, bail};
 use client::Client;
 use config::directory::ClusterId;
+use util::text;
 
-use super::LocalCluster;
 use super::environment::Environment;
 use super::format::format_server;
-use super::ports;
-use super::properties;
 use super::state::{ClusterState, Role, Server, ServerId, endpoints, lock};
+use super::{LocalCluster, ports, properties};
 
 /// The maximum number of brokers in a local cluster, as in `janus up`.
 const BROKERS_MAX: i32 = 90;

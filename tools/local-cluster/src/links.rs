@@ -6,11 +6,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
+use util::text;
 
 use super::network::Network;
-use super::set_in_text;
 use super::state::{ClusterState, Role, Server, ServerId};
-use super::{LocalCluster, Usage};
+use super::{LocalCluster, Usage, set_in_text};
 
 impl LocalCluster {
     /// Enables network fault injection. Servers started afterwards reach each other through proxies

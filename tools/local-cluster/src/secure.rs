@@ -11,6 +11,7 @@ use client::Credentials;
 use security::{ScramCredential, ScramMechanism};
 use serde::{Deserialize, Serialize};
 use tls::issue::CertificateAuthority;
+use util::atomic_file;
 use uuid::Uuid;
 
 use crate::Usage;

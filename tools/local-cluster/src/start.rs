@@ -3,20 +3,24 @@
 use std::fs;
 
 use anyhow::{Context, Result, bail};
-use client::words::plural;
 use config::address::ConnectString;
 use config::directory::ClusterId;
 use metadata::features::Levels;
+use util::text;
+use util::words::plural;
 
 use super::brokers::base_port;
 use super::environment::{Environment, without_unit};
-use super::ports::{self, PortReservations, ServerCounts};
+use super::ports::{PortReservations, ServerCounts};
 use super::process::Process;
-use super::properties::{self, SECRET_FILE, applies};
+use super::properties::{SECRET_FILE, applies};
 use super::ready::ServerExited;
-use super::secure::{self, SecurityFiles, write_private};
+use super::secure::{SecurityFiles, write_private};
 use super::state::{ClusterState, Mode, Role, ServerId, lock};
-use super::{BROKER_BINARY, CONTROLLER_BINARY, LocalCluster, remove_directory, tail, zookeeper};
+use super::{
+    BROKER_BINARY, CONTROLLER_BINARY, LocalCluster, ports, properties, remove_directory, secure,
+    tail, zookeeper,
+};
 use crate::Usage;
 use crate::format::{format_server, random_cluster_id};
 

@@ -5,12 +5,13 @@
 //! then reads, modifies and writes the file.
 
 use std::collections::BTreeSet;
-use std::fmt;
-use std::fs::{self, File, TryLockError};
+use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
+use std::{fmt, fs};
 
 use anyhow::{Context, Result, bail};
 use serde::{Deserialize, Serialize};
+use util::atomic_file;
 
 use super::POLL_INTERVAL;
 use super::process::Process;

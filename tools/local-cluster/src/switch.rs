@@ -12,6 +12,7 @@ use metadata::switch::{FIRST_GENERATION, StoreHint};
 use serde::Serialize;
 use serde_json::Value;
 use tokio::process::Command;
+use util::text;
 
 use super::state::{ClusterState, Mode, Role, Server, ServerId, lock};
 use super::{LocalCluster, find_binaries, ports, properties, zookeeper};

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use config::{DynamicSettings, setting};
 use metadata::BrokerId;
 use tokio::sync::mpsc;
+use util::locks;
 
 use super::{
     AssignmentChange, Fetcher, FetcherOptions, HaltedFollowers, Partition, ReplicaKey, Throttles,

@@ -26,6 +26,7 @@ use partition_log::{
 };
 use replica_state::{IsrProposal, IsrProposalOutcome, PeerLiveness, Role, RoleChange, WakeOn};
 use tokio::sync::Notify;
+use util::locks;
 
 pub use self::appending::AckCondition;
 pub use self::reading::{Fetch, FetchResult, Reader};

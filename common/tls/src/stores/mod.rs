@@ -10,6 +10,7 @@ use std::fs::File;
 use std::io::{self, Read};
 
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use util::text;
 
 use crate::{Error, Properties, property};
 

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::{fs, io};
 
-use serde::{Deserialize, Serialize};
-use tracing::warn;
-
 use metadata::Offset;
 use metadata::identity::{Conflict, SeenMetadata, StoreState, digest, frame};
+use serde::{Deserialize, Serialize};
+use tracing::warn;
+use util::{atomic_file, locks};
 
 const FILE: &str = "janus-store-checkpoint";
 

@@ -3,13 +3,13 @@
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use tokio::sync::Notify;
-use tokio::time::Instant;
-use tracing::{error, info, warn};
-
 use grpc::{DescribeQuorumReply, DescribeQuorumRequest, StoreConflict};
 use metadata::identity::{Conflict, SeenMetadata, StoreState, check, digest, frame};
 use metadata::{Broker, Record, TermStart, codec};
+use tokio::sync::Notify;
+use tokio::time::Instant;
+use tracing::{error, info, warn};
+use util::locks;
 
 use super::checkpoint::Checkpoint;
 use super::evidence::{SeenMetadataReport, SeenMetadataReports};

@@ -9,6 +9,7 @@ use metadata::log_report::{LogReport, LogReports};
 use metadata::{BrokerId, ControllerEpoch};
 use metadata_copy::{ImageCopy, Origin};
 use tokio::time::Instant;
+use util::locks;
 
 /// The maximum number of metadata copies that a recovery collects from brokers at a time. It allows
 /// two for each broker of a very large cluster.

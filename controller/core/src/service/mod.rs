@@ -10,14 +10,8 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use futures::stream::{self, BoxStream, StreamExt};
-use recorder::{Cursor, Event, Scope};
-use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::Instant;
-use tonic::{Request, Response, Status, Streaming};
-use tracing::{info, warn};
-
 use config::directory::parse_uuid;
+use futures::stream::{self, BoxStream, StreamExt};
 use grpc::auth::{Peer, Role};
 use grpc::change_quorum_request::Change as Wanted;
 use grpc::{
@@ -30,6 +24,12 @@ use grpc::{
 };
 use metadata::features::JANUS_VERSION;
 use metadata::{BrokerId, ClusterImage, Command, ControlError, ControllerId, Leadership, Offset};
+use recorder::{Cursor, Event, Scope};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
+use tonic::{Request, Response, Status, Streaming};
+use tracing::{info, warn};
+use util::locks;
 
 pub(crate) use collection::RecoveryCollector;
 

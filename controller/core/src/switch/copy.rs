@@ -13,6 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use grpc::client::ControllerClient;
+use grpc::{ConfirmCopyRequest, DescribeModeRequest, MetadataBatch, WatchRequest};
 use metadata::switch::{StoreHint, StoreId, accepts_copy, should_take_over};
 use metadata::target::check_overwrite;
 use metadata::{
@@ -24,9 +26,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::Streaming;
 use tracing::{debug, warn};
-
-use grpc::client::ControllerClient;
-use grpc::{ConfirmCopyRequest, DescribeModeRequest, MetadataBatch, WatchRequest};
+use util::locks;
 
 use super::multiplexer::OpenStore;
 use super::progress::{Progress, Step};

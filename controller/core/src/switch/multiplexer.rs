@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use grpc::{Leases, ZnodeLease};
 use metadata::identity::Conflict;
 use metadata::switch::StoreHint;
 use metadata::{
@@ -23,9 +24,8 @@ use metadata::{
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::service::Routes;
+use util::locks;
 use uuid::Uuid;
-
-use grpc::{Leases, ZnodeLease};
 
 use self::event_loop::EventLoop;
 use super::StoreProvider;

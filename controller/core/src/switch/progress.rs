@@ -6,6 +6,7 @@ use std::sync::{Mutex, MutexGuard};
 use metadata::switch::CopyConfirmation;
 use metadata::{BrokerId, ModeRecord};
 use tokio::sync::watch;
+use util::locks;
 
 /// A step of a mode switch. `janus lab` matches the log messages to kill servers at a given step.
 #[derive(Clone, Copy, Debug)]

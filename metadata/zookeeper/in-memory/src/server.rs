@@ -10,6 +10,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
+use util::locks;
 
 use crate::ensemble::{ConnectionId, Ensemble, Output};
 use crate::protocol::PACKET_BYTES_MAX;

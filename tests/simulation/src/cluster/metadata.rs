@@ -19,6 +19,7 @@ use metadata::{
 };
 use tokio::sync::watch;
 use tonic::service::Routes;
+use util::locks;
 
 use super::copies::SwitchCopyChecker;
 use super::healing::AutoReassignmentChecker;

@@ -11,6 +11,7 @@ use std::time::Duration;
 use metadata::Uuid;
 use metadata_raft::Storage;
 use metadata_raft::memory::MemoryDisk;
+use util::locks;
 
 use crate::kernel::NodeId;
 use crate::system_calls::kernel;

@@ -15,6 +15,7 @@ use rdkafka::producer::{
     BaseProducer, BaseRecord, DeliveryResult, Producer as _, ProducerContext, PurgeConfig,
 };
 use rdkafka::{ClientContext, Message};
+use util::locks;
 
 use super::consumer::{SharedState, latency_histogram};
 use super::payload::{Header, ValueGenerator};

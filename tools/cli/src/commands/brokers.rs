@@ -2,9 +2,10 @@
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
-use client::words::{self, plural};
+use cluster::{BrokerState, ServerId};
 use indicatif::HumanBytes;
 use serde_json::json;
+use util::words::{self, plural};
 
 use super::reassigning::{
     Throttle, format_placement, inspect_brokers, plan_json, show_progress, warn_of_lost_racks,
@@ -12,7 +13,6 @@ use super::reassigning::{
 use super::status;
 use crate::arguments::GlobalOptions;
 use crate::output::Table;
-use cluster::{BrokerState, ServerId};
 
 /// List, add, cordon, drain and remove brokers
 #[derive(Debug, Subcommand)]

@@ -9,6 +9,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use client::{
+    Bootstrap, Client, ClientActivity, EARLIEST, Isolation, LATEST, PartitionName, Position, check,
+};
 use futures::{FutureExt, StreamExt};
 use kafka::messages::MetadataResponse;
 use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
@@ -17,15 +20,13 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{BorrowedMessage, Headers, Message};
 use rdkafka::{Offset, TopicPartitionList};
 use serde_json::{Map, Value, json};
+use util::words::plural;
 
 use crate::arguments::GlobalOptions;
 use crate::commands::up::Interrupts;
 use crate::librdkafka::OAuthContext;
 use crate::output::{Format, Output};
 use crate::{Usage, escapes};
-use client::Bootstrap;
-use client::words::plural;
-use client::{Client, ClientActivity, EARLIEST, Isolation, LATEST, PartitionName, Position, check};
 
 /// The retry backoff for a partition without a leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);

@@ -10,11 +10,13 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow};
 use clap::Args;
 use client::Bootstrap;
+use cluster::{LocalCluster, Mode, ServerId, ServerSelector, Target, UpOptions, find_binaries};
 use demo::{
     FaultAction, FaultFuture, Options, ProgressEvent, ProgressPrinter, Report, Topic, Verdict,
     input,
 };
 use futures::FutureExt;
+use util::{locks, text};
 
 use crate::arguments::GlobalOptions;
 use crate::commands::mode;
@@ -23,7 +25,6 @@ use crate::commands::up::Interrupts;
 use crate::commands::voters::Controllers;
 use crate::output::{Format, Output, print};
 use crate::{Inconclusive, Usage};
-use cluster::{LocalCluster, Mode, ServerId, ServerSelector, Target, UpOptions, find_binaries};
 
 /// The broker session timeouts that the demo assumes: that of `janus up` for a cluster it creates,
 /// and Kafka's default for an existing cluster.

@@ -11,6 +11,7 @@ use config::address::VoterAddress;
 use config::directory::{ClusterId, DirectoryError};
 use config::setting;
 use metadata::features::{JANUS_VERSION, SECURITY};
+use util::text;
 
 use crate::Usage;
 use crate::arguments::GlobalOptions;

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use client::Position;
+use client::groups::{Group, OffsetReset, partition_names};
 use serde_json::json;
+use util::text;
+use util::words::plural;
 
 use crate::arguments::GlobalOptions;
 use crate::output::{Output, Table};
-use client::Position;
-use client::groups::{Group, OffsetReset, partition_names};
-use client::words::plural;
 
 /// List, describe and delete consumer groups; reset their offsets
 #[derive(Debug, Subcommand)]

@@ -10,7 +10,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand, ValueEnum};
 use client::Credentials;
-use client::words::plural;
 use cluster::{KafkaRelease, Mode};
 use lab::experiment::{
     BuiltInExperiment, Experiment, Sweep, TEMPLATE, Timeouts, built_in, line_of_key,
@@ -21,12 +20,13 @@ use lab::system::{
     ApacheKafka, ExternalCluster, JanusCluster, System, check_distinct, unsupported_reason,
 };
 use serde::Serialize;
+use util::text;
+use util::words::plural;
 
 use crate::Usage;
 use crate::arguments::GlobalOptions;
 use crate::commands::temporary_security::TemporarySecurity;
-use crate::commands::up::Interrupts;
-use crate::commands::up::validate_setting;
+use crate::commands::up::{Interrupts, validate_setting};
 use crate::output::{Output, Table, confirm};
 
 mod application;

@@ -5,19 +5,19 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand};
-use client::words::plural;
+use cluster::{Mode as To, OutdatedLine};
 use futures::future::join_all;
 use grpc::client::ControllerClient;
 use grpc::{ChangeModeReply, ChangeModeRequest, DescribeModeReply, DescribeModeRequest};
 use metadata::Mode;
 use metadata::switch::StoreHint;
 use serde::Serialize;
+use util::words::plural;
 
 use super::recover::{RecoverOptions, recover};
 use super::voters::Controllers;
 use crate::arguments::GlobalOptions;
 use crate::output::Table;
-use cluster::{Mode as To, OutdatedLine};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to retry while no controller responds, because a machine may stall briefly.

@@ -12,14 +12,15 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use client::{Bootstrap, ClientActivity};
 use futures::future::OptionFuture;
 use rdkafka::ClientConfig;
-use rdkafka::client::ClientContext;
-use rdkafka::client::OAuthToken;
+use rdkafka::client::{ClientContext, OAuthToken};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{DeliveryResult, Header, OwnedHeaders};
 use rdkafka::producer::{BaseRecord, Producer, ProducerContext, ThreadedProducer};
 use serde_json::json;
+use util::words::plural;
 
 use self::input::{Input, LINE_BYTES_MAX, ReadAs};
 use self::transaction::Transaction;
@@ -29,9 +30,6 @@ use crate::commands::up::Interrupts;
 use crate::escapes::unescape;
 use crate::librdkafka::OAuthContext;
 use crate::output::Output;
-use client::Bootstrap;
-use client::ClientActivity;
-use client::words::plural;
 
 /// The producer's `message.max.bytes`: enough for the longest line with its key and headers.
 const MESSAGE_BYTES_MAX: u64 = LINE_BYTES_MAX + (1 << 20);

@@ -3,10 +3,10 @@
 
 use clap::Args;
 use client::placement::Placement;
-use client::words::{brokers, bytes, plural};
 use client::{Client, MoveProgress, ReplicaLayout};
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
+use util::words::{brokers, bytes, plural};
 
 use crate::Usage;
 use crate::output::Output;

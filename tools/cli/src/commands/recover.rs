@@ -6,10 +6,10 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use clap::Args;
-use client::words::plural;
 use cluster::tool_credentials;
 use indicatif::ProgressBar;
 use recovery::{Cluster, ExportedMetadata, Operator, Options, Plan, Report, WaitingPartition};
+use util::words::plural;
 
 use super::metadata::read_export;
 use super::voters::{Controllers, parse_voter};

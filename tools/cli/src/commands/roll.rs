@@ -191,7 +191,7 @@ impl Roll {
             _ => format!("\n  {} (the cluster does not report restarts)", it.server),
         };
         let verb = if self.dry_run { "would restart" } else { "restarted" };
-        let count = client::words::plural(steps.len(), "server");
+        let count = util::words::plural(steps.len(), "server");
         format!("{verb} {count}{}", steps.iter().map(line).collect::<String>())
     }
 }

@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::Args;
+use cluster::{Health, Probe, Status};
 use indicatif::{HumanBytes, ProgressBar};
 use serde::Serialize;
+use util::words::plural;
 
 use super::voters::parse_voter;
 use crate::arguments::GlobalOptions;
 use crate::output::{Format, Table};
 use crate::{AlreadyReported, Usage};
-use client::words::plural;
-use cluster::{Health, Probe, Status};
 
 /// The interval between status checks while a command waits for the cluster.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);

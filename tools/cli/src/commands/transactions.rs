@@ -7,8 +7,8 @@ use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use client::PartitionName;
 use client::transactions::Transaction;
-use client::words::duration;
 use serde_json::json;
+use util::words::duration;
 
 use crate::arguments::GlobalOptions;
 use crate::output::{Table, confirm};

@@ -6,19 +6,20 @@ use std::time::Instant;
 
 use anyhow::{Context, Result};
 use clap::Args;
-use client::words::plural;
+use cluster::secure::{LIBRDKAFKA_PROPERTIES, SecurityFiles};
+use cluster::{BASE_MAX, LocalCluster, Mode, ServerId, StopResult, UpOptions};
+use metadata::features::{JANUS_VERSION, SECURITY};
 use serde_json::json;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use tokio::signal::unix::{SignalKind, signal};
+use util::procinfo;
+use util::words::plural;
 
 use crate::Usage;
 use crate::arguments::{GlobalOptions, parse_key_value};
 use crate::commands::console::serve_local;
 use crate::commands::features::PinnedFeatures;
 use crate::output::{Output, confirm};
-use cluster::secure::{LIBRDKAFKA_PROPERTIES, SecurityFiles};
-use cluster::{BASE_MAX, LocalCluster, Mode, ServerId, StopResult, UpOptions};
-use metadata::features::{JANUS_VERSION, SECURITY};
 
 /// Create a local cluster, or start an existing one
 #[derive(Debug, Args)]

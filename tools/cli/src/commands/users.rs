@@ -16,6 +16,7 @@ use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use security::ScramMechanism;
 use serde::Serialize;
 use serde_json::json;
+use util::text;
 
 use crate::Usage;
 use crate::arguments::GlobalOptions;

@@ -90,7 +90,7 @@ impl ListingWarning {
     fn without_coordinator(layout: &Layout, topic: &str, things: &str) -> Option<Self> {
         let partitions = &layout.topics.get(topic)?.partitions;
         let offline = partitions.iter().filter(|it| it.leader.is_none()).count();
-        let offline = (offline > 0).then(|| client::words::count(offline, "offline partition"))?;
+        let offline = (offline > 0).then(|| util::words::count(offline, "offline partition"))?;
         let message = format!("Some {things} may be missing: {topic} has {offline}.");
         Some(Self::new(ListingWarningKind::Failed, message))
     }

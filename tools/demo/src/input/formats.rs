@@ -109,7 +109,7 @@ impl Formats {
             remarks.push("times are read as the serial dates of a spreadsheet".to_owned());
         }
         if self.currencies.len() > 1 {
-            let currencies = client::words::list(&self.currencies);
+            let currencies = util::words::list(&self.currencies);
             remarks.push(format!("amounts in {currencies} are added without conversion"));
         }
         Ok(remarks)

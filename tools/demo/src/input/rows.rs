@@ -5,10 +5,10 @@ use std::fs::File;
 use std::io::{self, Cursor, Read};
 use std::path::{Path, PathBuf};
 
-use client::words::plural;
 use serde_json::Value;
-use text::{Encoding, Lines};
 use unicode_normalization::UnicodeNormalization;
+use util::text::{self, Encoding, Lines};
+use util::words::plural;
 
 use super::InputError;
 

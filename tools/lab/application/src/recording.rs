@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Instant, UNIX_EPOCH};
 
+use util::locks;
+
 use crate::event::{Entry, Event, Expectations, History, Partition};
 
 pub(crate) const HISTORY_BYTES_MAX: usize = 256 << 20;

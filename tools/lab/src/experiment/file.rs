@@ -4,6 +4,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Deserializer, de};
 use toml::{Table, Value};
+use util::text;
 
 use super::workload::is_secret;
 use super::{Experiment, Properties, WorkloadConfig};

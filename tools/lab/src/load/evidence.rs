@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use history::{Action, History, Operation, Outcome, Send};
-use locks::lock;
+use util::locks::lock;
 
 use super::SharedLoadState;
 use super::payload::{decode_value, encode_value};

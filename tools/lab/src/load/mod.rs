@@ -33,15 +33,15 @@ use std::time::{Duration, Instant};
 
 use ::client::Bootstrap;
 use anyhow::{Context, bail, ensure};
-use locks::lock;
+use history::{Action, FinalRead, History, Key, Verdict};
 use serde::Serialize;
 use tokio::task::JoinHandle;
+use util::locks::lock;
 
 use crate::client::{self, Settings, Topic};
 use crate::final_read::{ReadOutcome, ReadRange};
 use crate::gap::{GapTracker, PhaseGap};
 use crate::publisher::{RunClock, SharedGaps};
-use history::{Action, FinalRead, History, Key, Verdict};
 
 pub use evidence::Acknowledgement;
 pub use payload::HEADER_BYTES;

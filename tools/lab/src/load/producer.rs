@@ -5,14 +5,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::bail;
-use locks::lock;
-
-use crate::client;
-use crate::publisher::{DeliveryOutcome, DeliveryTag, OutgoingRecord, Publisher, SendSchedule};
+use util::locks::lock;
 
 use super::evidence::{Acknowledgement, SendOutcome, partition_of};
 use super::payload::{decode_value, encode, encode_value};
 use super::{LoadOptions, SharedLoadState, settings};
+use crate::client;
+use crate::publisher::{DeliveryOutcome, DeliveryTag, OutgoingRecord, Publisher, SendSchedule};
 
 pub(super) struct ProducerTask {
     index: usize,

@@ -6,19 +6,18 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use locks::lock;
+use history::{Action, Key, Operation, Outcome, Poll};
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext, Rebalance};
 use rdkafka::message::{BorrowedMessage, Message};
 use rdkafka::{ClientContext, Offset, TopicPartitionList};
-
-use crate::client;
-use crate::publisher::RunClock;
-use history::{Action, Key, Operation, Outcome, Poll};
+use util::locks::lock;
 
 use super::commits::OrderedCommits;
 use super::payload::{Payload, decode};
-use super::settings::{self, AUTO_COMMIT, COMMIT_INTERVAL};
-use super::{LoadOptions, SharedLoadState, evidence};
+use super::settings::{AUTO_COMMIT, COMMIT_INTERVAL};
+use super::{LoadOptions, SharedLoadState, evidence, settings};
+use crate::client;
+use crate::publisher::RunClock;
 
 /// The maximum number of records that are logged as one poll operation for the checker.
 const OPERATION_RECORDS_MAX: usize = 1000;

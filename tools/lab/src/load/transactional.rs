@@ -10,17 +10,17 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use locks::lock;
+use history::{Action, Key, Operation, Outcome, Send, Span, Step};
 use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::producer::{FutureProducer, FutureRecord, Producer};
+use util::locks::lock;
 
 use super::evidence::{Acknowledgement, SendOutcome, partition_of};
 use super::payload::{decode_value, encode, encode_value};
-use super::settings::{self, TRANSACTION_TIMEOUT, transactional_id};
-use super::{LoadOptions, SharedLoadState};
+use super::settings::{TRANSACTION_TIMEOUT, transactional_id};
+use super::{LoadOptions, SharedLoadState, settings};
 use crate::client;
 use crate::publisher::SendSchedule;
-use history::{Action, Key, Operation, Outcome, Send, Span, Step};
 
 /// The timeout of one blocking librdkafka call. It is short, so that an interrupted run exits soon.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);

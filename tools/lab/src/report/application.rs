@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
-use client::words::{plural, thousands};
 use history::VerdictKind;
 use maud::{Markup, html};
 use serde::Serialize;
+use util::text;
+use util::words::{plural, thousands};
 
 use super::charts::{format_duration, format_number};
 use super::data::{Caveat, combine_verdicts};

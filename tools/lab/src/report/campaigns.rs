@@ -2,12 +2,13 @@
 
 use std::fmt::Write;
 
-use client::words::plural;
+use history::VerdictKind;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use util::text;
+use util::words::plural;
 
 use super::data::{RepeatSummary, Report, SystemReport, max_or_zero, median};
-use history::VerdictKind;
 
 /// The maximum number of failed or inconclusive repeats that the summary lists individually.
 const TOLD_MAX: usize = 50;

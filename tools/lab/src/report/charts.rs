@@ -6,8 +6,8 @@
 
 use std::fmt::Write;
 
-use client::words::thousands;
 use maud::{Markup, Render, html};
+use util::words::thousands;
 
 /// The space between a number and its unit.
 pub(super) const NO_BREAK: char = '\u{a0}';

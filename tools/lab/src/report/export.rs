@@ -1,10 +1,11 @@
 //! Results for other tools: CSV with a row per repeat, and JUnit XML with a test case per repeat.
 
 use critical_path::Phase;
+use history::VerdictKind;
 use maud::{Markup, html};
+use util::text;
 
 use super::data::{RepeatSummary, Report};
-use history::VerdictKind;
 
 /// One experiment's results within a CSV or JUnit export.
 pub(super) struct ExportedExperiment<'a> {

@@ -3,9 +3,9 @@
 
 use std::fmt::Write;
 
-use client::words::thousands;
 use critical_path::Phase;
 use maud::{Markup, html};
+use util::words::thousands;
 
 use super::charts::{
     Scale, SystemPlotAttributes, bar, beeswarm_layout, concat_markup, format_duration,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use client::words::plural;
+use util::words::plural;
 
 use super::data::{Caveat, Report};
 use crate::experiment::{ClientProfile, Experiment, FaultKind};

@@ -2,10 +2,11 @@
 //!
 //! Templates escape all text. Only the built-in scripts and styles, and the JSON data, bypass that.
 
+use history::VerdictKind;
 use maud::{DOCTYPE, Markup, PreEscaped, Render, html};
+use util::text;
 
 use super::data::Caveat;
-use history::VerdictKind;
 
 // The stylesheet and the icons are shared with the console.
 const STYLE: PreEscaped<&str> = PreEscaped(include_str!("../../../style/style.css"));

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use client::{Bootstrap, Change, Client, Resource};
-use locks::lock;
 use tokio::task::JoinSet;
+use util::locks::lock;
 
 use crate::experiment::Topology;
 use crate::gap::{Gap, GapTracker};

@@ -5,8 +5,9 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use cluster::Role;
-use locks::lock;
 use tokio::task::JoinSet;
+use util::locks::lock;
+use util::procinfo;
 
 use super::cycle::{ClusterResourceUsage, IncompleteMetrics, ResourceUsage};
 use crate::system::System;

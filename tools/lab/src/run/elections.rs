@@ -4,9 +4,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cluster::Role;
-use locks::lock;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
+use util::locks::lock;
 
 use super::inject::InjectedFault;
 use crate::experiment::Experiment;

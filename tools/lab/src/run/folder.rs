@@ -18,17 +18,18 @@ use std::io::{BufRead, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use client::words::plural;
 use cluster::ServerId;
 use critical_path::RecordedEvent;
+use history::{FinalRead, History};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use util::words::plural;
+use util::{atomic_file, text};
 
 use super::cycle::RepeatResult;
 use crate::experiment::{Experiment, Timeouts};
 use crate::system::System;
-use history::{FinalRead, History};
 
 /// The maximum size of the log output that is saved for each server in each repeat.
 const LOG_BYTES_MAX: u64 = 4 << 20;

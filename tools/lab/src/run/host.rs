@@ -1,14 +1,14 @@
 //! The properties of the host that affect an experiment's measurements.
 
-use std::fmt;
-use std::fs;
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::OnceLock;
+use std::{fmt, fs};
 
 use anyhow::{Context, Result};
-use client::words::plural;
 use cluster::find_binaries;
 use serde::{Deserialize, Serialize};
+use util::procinfo;
+use util::words::plural;
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct HostInfo {

@@ -8,15 +8,15 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use client::words::plural;
 use cluster::{FaultyDisk, Role, ServerId, WallClock};
 use futures::future::try_join_all;
-use locks::lock;
 use rand::rngs::StdRng;
 use rand::seq::index;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
+use util::locks::lock;
+use util::words::plural;
 
 use super::active_faults::{ActiveFaults, ProcessState};
 use super::confirm::{Endpoints, LivenessProbe, PreFaultConnections};

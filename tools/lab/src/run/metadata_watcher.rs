@@ -9,8 +9,8 @@ use client::{Bootstrap, Client, Connection};
 use kafka::messages::metadata::MetadataRequestTopic;
 use kafka::messages::offset_fetch::OffsetFetchRequestGroup;
 use kafka::messages::{MetadataRequest, OffsetFetchRequest};
-use locks::lock;
 use tokio::task::JoinSet;
+use util::locks::lock;
 
 use crate::publisher::RunClock;
 

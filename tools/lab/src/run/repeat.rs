@@ -10,8 +10,9 @@ use anyhow::{Context, Result};
 use client::Client;
 use cluster::{Mode, Role, ServerId};
 use critical_path::{Outage, RecordedEvent};
-use locks::lock;
+use history::{FinalRead, History, VerdictKind};
 use recorder::PartitionId;
+use util::locks::lock;
 
 use super::admin::{AdminProbe, AdminProbeResult};
 use super::conditions::TestConditions;
@@ -23,21 +24,20 @@ use super::cycle::{
 use super::elections::{ElectionWatcher, Elections};
 use super::explanation::CriticalPath;
 use super::inject::{FaultInjector, InjectedFault, InjectorEvent, wait_until_healthy};
-use super::latency::{self, Latencies};
+use super::latency::Latencies;
 use super::metadata_watcher::{BrokerFault, MetadataWatcher, ReportedMetadata};
 use super::recording::{EventCollector, ServerRecording};
 use super::replay::{Replay, ReplayInputs};
 use super::setup::ClusterSetup;
 use super::targets::TargetResolver;
-use super::topics::{self, RunTopics};
+use super::topics::RunTopics;
 use super::verdict::VerdictInputs;
-use super::{measures, proof, replicas};
+use super::{latency, measures, proof, replicas, topics};
 use crate::client::fast_failover_settings;
 use crate::experiment::{ClientProfile, Experiment, Limits, MeasuredOperation};
 use crate::gap::Gap;
 use crate::load::{Load, LoadOptions, LoadReport, Retention, settings};
 use crate::system::System;
-use history::{FinalRead, History, VerdictKind};
 
 /// How long a cluster may take to be healthy before the first fault and after the last one.
 pub(super) const HEALTH_TIMEOUT: Duration = Duration::from_secs(60);

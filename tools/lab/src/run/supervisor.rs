@@ -10,8 +10,8 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use application::event::Event;
 use application::{Process, Proxy, Recording};
-use locks::lock;
 use tokio::process::Command;
+use util::locks::lock;
 
 use crate::system::Signal;
 

@@ -1,12 +1,12 @@
 //! Decides whether one repeat passed, failed, or has an unknown result.
 
-use client::words::plural;
+use history::{Verdict, VerdictKind};
+use util::words::plural;
 
 use super::cycle::{Anomaly, CheckerSelfTest, ConsumerGroupStats, LongestGaps};
 use super::inject::InjectedFault;
 use super::latency::Latencies;
 use crate::experiment::{Guarantee, Limits};
-use history::{Verdict, VerdictKind};
 
 pub(super) struct VerdictInputs<'a> {
     pub verdict: &'a Verdict,

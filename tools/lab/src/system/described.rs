@@ -30,10 +30,11 @@ use anyhow::{Context, Result, bail};
 use async_trait::async_trait;
 use client::{Bootstrap, Client, Credentials};
 use cluster::{Mode, Network, ServerId, Status};
-use locks::lock;
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 use tokio::process::Command;
+use util::locks::lock;
+use util::text;
 
 use super::{Capabilities, DetectionTimeout, Signal, System};
 use crate::experiment::toml_error;

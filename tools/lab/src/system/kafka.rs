@@ -11,11 +11,11 @@ use cluster::{
     FaultyDisk, KafkaCluster, KafkaOptions, KafkaRelease, Mode, Network, Process, Role, ServerId,
     Status, WallClock, find_binaries, find_disk_faults,
 };
-use locks::lock;
 use rustix::process::Signal as Sent;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use util::locks::lock;
 
 use super::{
     Capabilities, DetectionTimeout, ENSEMBLE, HEARTBEAT, REBALANCE_DELAY, REPLICA_LAG, SESSION,

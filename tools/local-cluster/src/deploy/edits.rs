@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use client::words::list;
 use config::{PropertiesFile, compared};
+use util::words::list;
 
 use crate::Usage;
 use crate::environment::without_unit;

@@ -4,8 +4,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use client::words::list;
 use config::{PropertiesFile, Settings};
+use util::text;
+use util::words::list;
 
 use super::description::Deployment;
 use super::edits::{self, IDENTITY, MergedFile, SHARED_FILE, TOPOLOGY};

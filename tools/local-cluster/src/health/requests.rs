@@ -11,6 +11,7 @@ use config::{Source, compared};
 use kafka::messages::describe_configs::DescribeConfigsResource;
 use kafka::messages::{DescribeConfigsRequest, MetadataRequest};
 use kafka::{ErrorCode, Request};
+use util::locks;
 
 use super::Reachability;
 use super::observation::{

@@ -3,7 +3,6 @@
 
 use std::path::Path;
 
-use client::words::plural;
 use config::{Support, known_key, topic_key, validate_broker_config, validate_topic_config};
 use metadata::features::{GROUP_VERSION, METADATA_VERSION, TRANSACTION_VERSION, level_of};
 use metadata::{ClusterImage, ConfigResource, Partition};
@@ -12,6 +11,7 @@ use metadata_zookeeper::HandoverReport;
 use partition_log::{PartitionDirectory, checkpoint, find_legacy_segment};
 use security::{AclBinding, Operation, Permission, ResourceType};
 use serde::Serialize;
+use util::words::plural;
 
 use super::translation::{KafkaFlavor, Properties, TranslatedConfig};
 

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
 
-use client::words::plural;
 use config::kraft_directory;
 use metadata::{BrokerId, ClusterImage, TopicPartition};
 use partition_log::{PartitionDirectory, topic_id_of};
+use util::words::plural;
 
 /// Describes the logs that `image` does not know, and the replicas of `broker` that have no log.
 pub(super) fn compare(image: &ClusterImage, broker: BrokerId, log_dirs: &[PathBuf]) -> Vec<String> {

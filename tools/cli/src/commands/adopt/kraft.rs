@@ -4,13 +4,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use client::words::plural;
 use config::address::VoterAddress;
-use config::kafka_directory::{self, DirectoryIdentity};
-use config::{Role, kraft_directory};
+use config::kafka_directory::DirectoryIdentity;
+use config::{Role, kafka_directory, kraft_directory};
 use metadata::adopted::{self, AdoptedMetadata};
 use metadata::identity::frame;
 use metadata_kraft::{KraftMetadata, PartialTailPolicy};
+use util::atomic_file;
+use util::words::plural;
 
 use super::findings::{Findings, is_kafka_3};
 use super::translation::{AddedSettings, KafkaFlavor, Properties, TranslatedConfig, list, render};

@@ -10,14 +10,16 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand};
-use client::words::plural;
 use cluster::secure::write_private;
-use config::directory::{self, ClusterId, DirectoryError};
-use config::kafka_directory::{self, DirectoryIdentity, Owner};
-use config::{Role, ServerConfig, kraft_directory, parse_host_port, setting};
+use config::directory::{ClusterId, DirectoryError};
+use config::kafka_directory::{DirectoryIdentity, Owner};
+use config::{
+    Role, ServerConfig, directory, kafka_directory, kraft_directory, parse_host_port, setting,
+};
 use metadata_zookeeper::{HandoverReport, ZooKeeperConfig, inspect_handover};
 use serde_json::json;
 use startup::Security;
+use util::words::plural;
 use uuid::Uuid;
 
 use self::findings::Findings;

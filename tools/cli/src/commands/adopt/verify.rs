@@ -6,7 +6,6 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use clap::Args;
-use client::words::plural;
 use client::{Client, Destination, EARLIEST, Isolation, LATEST, PartitionName, Resource, check};
 use kafka::ErrorCode;
 use kafka::messages::fetch::{FetchPartition, FetchTopic};
@@ -17,6 +16,8 @@ use kafka::messages::{
 use security::AclFilter;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use util::text;
+use util::words::plural;
 
 use crate::arguments::GlobalOptions;
 use crate::{AlreadyReported, Usage};

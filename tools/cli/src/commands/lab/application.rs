@@ -5,6 +5,7 @@ use lab::experiment::{Experiment, FaultKind, Limits, WorkloadConfig};
 use lab::report::ApplicationReport;
 use lab::run::ProgressEvent;
 use lab::system::unsupported_reason;
+use util::text;
 
 use super::show::{show_progress, verdict_to_result_with};
 use super::{ExperimentSource, Modes, Run, kafka_release};

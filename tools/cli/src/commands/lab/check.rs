@@ -8,6 +8,7 @@ use history::{VerdictKind, check};
 use lab::report::combine_verdicts;
 use lab::run::{read_application_history, read_history};
 use serde::Serialize;
+use util::text;
 
 use super::show::verdict_to_result_with;
 use crate::output::{Format, Output, print};

@@ -2,11 +2,12 @@
 //! (pass, fail or unknown).
 
 use anyhow::{Result, anyhow};
-use client::words::plural;
 use history::VerdictKind;
 use indicatif::ProgressBar;
 use lab::report::{RepeatSummary, Report, SystemReport, max_or_zero, median};
 use lab::run::{ProgressEvent, RunPlan};
+use util::text;
+use util::words::plural;
 
 use crate::Inconclusive;
 use crate::commands::up::Interrupts;

@@ -10,6 +10,7 @@ use clap::Args;
 use metadata::{ClientQuota, ClusterImage, Record, ResourceAcls, UserCredential};
 use serde::Serialize;
 use serde_json::{Value, json};
+use util::text;
 
 use super::export;
 use crate::AlreadyReported;

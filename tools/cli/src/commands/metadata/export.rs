@@ -12,11 +12,12 @@ use metadata::features::{LATEST, Level};
 use metadata::{ClusterImage, ControllerEpoch, Position, Record};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use util::words::plural;
+use util::{atomic_file, text};
 
 use crate::arguments::GlobalOptions;
 use crate::commands::voters::Controllers;
 use crate::output::print_exact;
-use client::words::plural;
 
 /// The maximum size of an export file, far above that of the largest supported cluster.
 const BYTES_MAX: u64 = 4 << 30;

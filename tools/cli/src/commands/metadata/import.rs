@@ -11,12 +11,12 @@ use metadata::control::{AlterClientQuota, AlterConfigs, ConfigOperation, CreateT
 use metadata::{ClusterImage, Command, ConfigResource, UserCredential};
 use security::{AclFilter, Permission, ScramMechanism};
 use serde_json::json;
+use util::words::plural;
 
 use super::export;
 use crate::arguments::GlobalOptions;
 use crate::commands::topics::wait_until_visible;
 use crate::commands::voters::{Controllers, submit};
-use client::words::plural;
 
 /// Import the topics, configuration, ACLs, users and quotas from a metadata export into an empty
 /// cluster

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, bail};
 use clap::ValueEnum;
-use text::{Encoding, Lines};
+use util::text::{self, Encoding, Lines};
 
 /// The maximum line length, far above the brokers' default record limit of 1 MiB.
 pub(super) const LINE_BYTES_MAX: u64 = 64 << 20;

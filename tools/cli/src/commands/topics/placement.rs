@@ -5,16 +5,16 @@ use std::str::FromStr;
 
 use anyhow::{Result, bail};
 use clap::Args;
+use client::placement::Placement;
+use client::{Client, ElectionResults, ReplicaLayout, placement};
 use serde_json::json;
+use util::words::{bytes, plural};
 
 use crate::Usage;
 use crate::arguments::GlobalOptions;
 use crate::commands::reassigning::{
     Throttle, format_placement, inspect_brokers, plan_json, show_progress, warn_of_lost_racks,
 };
-use client::placement::{self, Placement};
-use client::words::{bytes, plural};
-use client::{Client, ElectionResults, ReplicaLayout};
 
 /// Reassign partitions to other brokers and wait for completion
 #[derive(Debug, Args)]

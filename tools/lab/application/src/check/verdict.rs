@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-use client::words::plural;
 use history::VerdictKind;
 use serde::{Deserialize, Serialize};
+use util::words::plural;
 
 use crate::event::FindingKind;
 

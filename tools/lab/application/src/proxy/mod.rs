@@ -16,17 +16,17 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use cluster::Network;
 use kafka::ApiKey;
-use locks::lock;
+use session::{Session, SessionError};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::ReadHalf;
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
+use util::locks::lock;
 use uuid::Uuid;
 
 use crate::Recording;
 use crate::event::MESSAGE_BYTES_MAX;
-use session::{Session, SessionError};
 
 const CONNECTIONS_MAX: usize = 1000;
 const READ_BYTES: usize = 16 << 10;

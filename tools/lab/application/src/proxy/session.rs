@@ -10,8 +10,8 @@ use kafka::messages::{
     ProduceRequest, TxnOffsetCommitRequest,
 };
 use kafka::{ApiKey, DecodeError, Decoder, EncodeError, Message, Request, RequestHeader, Str};
-use locks::lock;
 use records::{BatchError, RecordIter};
+use util::locks::lock;
 use uuid::Uuid;
 
 use super::Shared;

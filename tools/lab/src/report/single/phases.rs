@@ -1,8 +1,8 @@
 //! The report section that breaks an outage down by failover phase and compares the systems.
 
-use client::words::list;
 use critical_path::Phase;
 use maud::{Markup, html};
+use util::words::list;
 
 use super::gap_label;
 use crate::report::charts::format_duration;

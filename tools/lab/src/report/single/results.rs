@@ -1,7 +1,7 @@
 //! The report sections on throughput, client stalls and resource usage.
 
-use client::words::{list, plural, thousands};
 use maud::{Markup, html};
+use util::words::{list, plural, thousands};
 
 use super::{ExperimentPage, SystemMedian, column_header, gap_label};
 use crate::experiment::MeasuredOperation;

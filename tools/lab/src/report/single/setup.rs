@@ -1,7 +1,7 @@
 //! The report section that lists the test conditions and the commands that reproduce the run.
 
-use client::words::{count, plural};
 use maud::{Markup, html};
+use util::words::{count, plural};
 
 use super::ExperimentPage;
 use crate::experiment::Guarantee;

@@ -1,8 +1,9 @@
 //! The report sections on a run's overall result and its evidence: lost records, cluster events,
 //! violation counts and the consistency checker's self-test.
 
-use client::words::{count, plural, thousands};
+use history::VerdictKind;
 use maud::{Markup, html};
+use util::words::{count, plural, thousands};
 
 use super::{ExperimentPage, column_header, gap_label};
 use crate::experiment::{ClientProfile, Guarantee, MeasuredOperation};
@@ -13,7 +14,6 @@ use crate::report::page::{
     table, verdict_icon,
 };
 use crate::run::cycle::{ClusterEvent, IncompleteMetrics, RecordPosition};
-use history::VerdictKind;
 
 /// The maximum number of lost records listed; the rest are in `report.json`.
 const RECORDS_SHOWN: usize = 100;

@@ -1,7 +1,8 @@
 //! The HTML report of the standard suite.
 
-use client::words::{count, plural, thousands};
+use history::VerdictKind;
 use maud::{Markup, html};
+use util::words::{count, plural, thousands};
 
 use super::{BAND, ModeComparison, Significance, SuiteReport};
 use crate::experiment::Timeouts;
@@ -16,7 +17,6 @@ use crate::report::page::{
 };
 use crate::report::single::gap_label;
 use crate::run::cycle::IncompleteMetrics;
-use history::VerdictKind;
 
 impl SuiteReport {
     pub fn render_page(&self) -> String {

@@ -6,13 +6,13 @@ mod plot;
 
 use std::path::PathBuf;
 
-use client::words::thousands;
+use history::VerdictKind;
 use serde::Serialize;
+use util::words::thousands;
 
 use super::charts::{NO_BREAK, format_duration, format_megabytes, format_number};
 use super::data::{Caveat, RepeatSummary, Report, combine_verdicts, median};
 use crate::experiment::{Experiment, Metric, Sweep};
-use history::VerdictKind;
 
 /// The final report of a sweep. The field names are stable, because scripts read them.
 #[derive(Debug, Clone, Serialize)]

@@ -1,7 +1,8 @@
 //! The HTML report of a parameter sweep.
 
-use client::words::{count, list, plural, thousands};
+use history::VerdictKind;
 use maud::{Markup, html};
+use util::words::{count, list, plural, thousands};
 
 use super::{Plot, Series, SweepPoint, SweepReport};
 use crate::report::page::{
@@ -9,7 +10,6 @@ use crate::report::page::{
     legend_entry, report_header, section, table,
 };
 use crate::run::cycle::IncompleteMetrics;
-use history::VerdictKind;
 
 impl SweepReport {
     /// Renders the complete HTML report.

@@ -2,6 +2,7 @@
 //! file.
 
 use maud::{Markup, html};
+use util::text;
 
 use super::{Plot, Series, SweepPoint, SweepReport};
 use crate::report::charts::{

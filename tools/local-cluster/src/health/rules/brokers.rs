@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::words::plural;
+use util::words::plural;
 
 use super::{Rules, abbreviated_list, count_with_verb, is_under_min_isr, printable};
 use crate::health::Health::{Degraded, Failing, Healthy};

@@ -1,6 +1,6 @@
 //! The health check rules for the metadata store, the ZooKeeper ensemble and the controllers.
 
-use client::words::{list, plural};
+use util::words::{list, plural};
 
 use super::{Rules, abbreviated_list, broker_is_controller, count_with_verb};
 use crate::health::Health::{Degraded, Failing, Healthy};

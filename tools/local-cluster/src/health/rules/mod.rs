@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::fmt::Display;
 
-use client::words::plural;
+use util::words::plural;
 
 use super::Health::{Failing, Healthy};
 use super::observation::{Observation, RelayedQuorum, failures};

@@ -4,8 +4,8 @@ use std::io::{ErrorKind, Read};
 
 use encoding_rs::{Decoder, DecoderResult, UTF_16BE, UTF_16LE, WINDOWS_1252};
 
-use crate::encoding::{self, Encoding, PREFIX_BYTES};
-use crate::error::{Error, Position};
+use super::encoding::{self, Encoding, PREFIX_BYTES};
+use super::error::{Error, Position};
 
 const CHUNK_BYTES: usize = 16 << 10;
 
