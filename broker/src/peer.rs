@@ -19,6 +19,7 @@ use kafka::messages::{
 };
 use kafka::{ErrorCode, Request, Str};
 use metadata::{BrokerId, ClusterImage};
+use net::resolver;
 use telemetry::LogRateLimiter;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout, timeout_at};

@@ -13,7 +13,7 @@ const MAY_USE_ALL: [&str; 4] = ["tests", "fuzz", "simulation", "mutant-servers"]
 
 /// Leaf crates that any other may use.
 const USABLE_BY_ALL: [&str; 7] =
-    ["authentication", "mutants", "recorder", "resolver", "security", "tls", "util"];
+    ["authentication", "mutants", "recorder", "net", "security", "tls", "util"];
 
 /// The workspace crates that each remaining crate may depend on.
 ///
@@ -29,7 +29,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("kafka", &[]),
     ("records", &[]),
     ("grpc", &[]),
-    ("resolver", &[]),
+    ("net", &[]),
     ("config", &[]),
     ("util", &[]),
     ("mutants", &[]),
@@ -43,16 +43,12 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("planner", &[]),
     ("metadata", &["config", "planner"]),
     ("switch-model", &["metadata"]),
-    ("probe", &[]),
-    ("metadata-raft", &["config", "metadata", "grpc", "probe"]),
-    ("metadata-zookeeper", &["config", "metadata", "probe"]),
+    ("metadata-raft", &["config", "metadata", "grpc"]),
+    ("metadata-zookeeper", &["config", "metadata"]),
     ("metadata-copy", &["grpc", "metadata"]),
     ("metadata-kraft", &["kafka", "metadata", "records"]),
     ("recovery", &["grpc", "metadata", "metadata-copy"]),
-    (
-        "controller-core",
-        &["config", "grpc", "kafka", "metadata", "metadata-copy", "probe", "telemetry"],
-    ),
+    ("controller-core", &["config", "grpc", "kafka", "metadata", "metadata-copy", "telemetry"]),
     (
         "janus-controller",
         &[
@@ -148,7 +144,7 @@ const CIRCLES: &[(&str, &str, &str, &str)] = &[
         "commands",
         "clap: the program's arguments are those of its commands",
     ),
-    ("tools/bench", "load", "probe", "what is measured after a load belongs to its result"),
+    ("tools/bench", "load", "what is measured after a load belongs to its result"),
     (
         "tools/local-cluster",
         "health",

@@ -10,6 +10,7 @@ use std::time::Duration;
 use grpc::client::{ControllerClient, connect};
 use metadata::identity::{ConflictKind, frame};
 use metadata::{ClusterImage, ControllerEpoch, ControllerId};
+use net::resolver;
 use tokio::task::JoinSet;
 
 use super::session::SessionOptions;

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use imbl::OrdMap;
 use metadata::{Broker, BrokerId, ClusterImage, Listener};
+use net::probe;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;

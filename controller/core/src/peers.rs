@@ -8,6 +8,7 @@ use grpc::auth::Credentials;
 use grpc::client::{ConnectError, ControllerClient, connect};
 use grpc::{DescribeModeRequest, DescribeQuorumReply, DescribeQuorumRequest};
 use metadata::ControllerId;
+use net::resolver;
 use tokio::time::timeout;
 use tonic::{Code, Request};
 

@@ -10,27 +10,27 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
-use futures::future::{self, BoxFuture, OptionFuture};
-use recorder::{BrokerFailure, Cause, Position};
-use tokio::sync::watch;
-use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{Instant, sleep_until};
-use tracing::{debug, info};
-
+use futures::future::{BoxFuture, OptionFuture};
+use futures::{FutureExt, future};
 use metadata::features::DATA_SAFETY;
 use metadata::identity::Conflict;
 use metadata::{
     Broker, BrokerId, ClusterImage, Command, CommitError, Leadership, Lineage, ModeRecord, Offset,
     Record, TermStart,
 };
+use net::probe;
+use recorder::{BrokerFailure, Cause, Position};
+use tokio::sync::watch;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{Instant, sleep_until};
+use tracing::{debug, info};
 
-use crate::batch::{self, BATCH_COMMANDS_MAX, Batch, Commit, RemainingRecords, Request};
+use crate::batch::{BATCH_COMMANDS_MAX, Batch, Commit, RemainingRecords, Request};
 use crate::driver::{ClusterIdMismatch, Driver, LeaderBalanceOptions};
-use crate::events;
 use crate::switch::freeze::Freeze;
 use crate::switch::progress::{State, Step, SwitchCommitState};
 use crate::watch::{Change, Snapshot};
+use crate::{batch, events};
 
 /// How long a new controller waits for brokers to connect before it probes them.
 const TAKEOVER_GRACE: Duration = Duration::from_millis(50);

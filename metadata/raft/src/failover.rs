@@ -6,9 +6,11 @@
 //! so one follower that cannot reach the leader never disrupts a majority that can.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
+use net::probe;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::TransferLeaderRequest;
 use recorder::{ControllerFailure, Event, record};

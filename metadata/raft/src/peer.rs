@@ -15,6 +15,7 @@ use futures::stream::{self, Stream, StreamExt};
 use grpc::raft_client::RaftClient;
 use grpc::{MESSAGE_BYTES_MAX, RaftFrame};
 use metadata::ControllerId;
+use net::resolver;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{

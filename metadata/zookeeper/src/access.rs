@@ -3,6 +3,8 @@
 use std::io;
 use std::time::Duration;
 
+use net::resolver;
+
 pub use tls::ZooKeeperSecurity as Security;
 use zookeeper_client::{
     Acl, Acls, Client, Connector, CreateMode, CreateOptions, Error, Permission, SaslOptions,

@@ -31,6 +31,7 @@ use futures::future::{BoxFuture, OptionFuture};
 use metadata::identity::ConflictKind;
 use metadata::{BrokerId, ControllerEpoch, ControllerId, ModeRecord, Store};
 use mutants::Mutant;
+use net::probe;
 use recorder::{ControllerFailure, Event, record};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -39,13 +40,13 @@ use zookeeper_client::{Client, Error, MultiReadResult, MultiWriteResult, Stat};
 use crate::access::AclPolicy;
 use crate::config::{Ensemble, OpenError, ZooKeeperConfig};
 use crate::leadership::{ElectionState, Term};
-use crate::lease;
-use crate::registration::{self, Session};
-use crate::session::{self, SessionError, is_connection_loss, retry_on_connection_loss};
-use crate::znodes::coordination::{self, Lock};
+use crate::registration::Session;
+use crate::session::{SessionError, is_connection_loss, retry_on_connection_loss};
+use crate::znodes::coordination::Lock;
 use crate::znodes::{
-    BROKER_IDS, CANDIDATES, CONTROLLER, CONTROLLER_EPOCH, MODE, candidate_path, json,
+    BROKER_IDS, CANDIDATES, CONTROLLER, CONTROLLER_EPOCH, MODE, candidate_path, coordination, json,
 };
+use crate::{lease, registration, session};
 
 /// Backoff before a new session is requested.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);

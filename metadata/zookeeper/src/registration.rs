@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use metadata::{ClusterImage, Controller, ControllerId, Uuid};
+use net::resolver;
 use zookeeper_client::{Client, Error};
 
 use crate::access::AclPolicy;

@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use futures::io::{AsyncRead, AsyncWrite};
+use net::resolver;
 use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
 
 #[derive(Debug)]

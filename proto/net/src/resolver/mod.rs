@@ -21,7 +21,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::names::DnsCache;
+use self::names::DnsCache;
 
 /// How long one address of a name is tried before the next one is tried in parallel.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);

@@ -17,6 +17,8 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::resolver;
+
 /// The timeouts of one probe.
 struct Timeouts {
     deadline: Duration,

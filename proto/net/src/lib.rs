@@ -1,0 +1,4 @@
+//! TCP between servers: name resolution, and the detection of a peer that has exited.
+
+pub mod probe;
+pub mod resolver;
