@@ -40,7 +40,7 @@ DEV_CFLAGS = CFLAGS='-g0 -O0'
 DEV_FLAGS = --locked --workspace --no-default-features
 BUILD_DEV = $(DEV_CFLAGS) cargo build $(DEV_FLAGS)
 # The incremental build has its own directory, so that nothing installs, packages or measures it.
-BUILD_TESTING = cargo build --locked --profile testing -p janus -p janus-broker -p janus-controller -p disk-faults \
+BUILD_TESTING = cargo build --locked --profile testing -p janus -p janus-broker -p janus-controller -p preload \
     -p container -p simulation -p switch-model
 TESTING = $(CARGO_TARGET_DIR)/testing
 DEV = $(CARGO_TARGET_DIR)/debug
@@ -99,7 +99,7 @@ build-tests: build-demo
 # Naming an example gives the dependencies the features that they have in tests, so `make test` reuses this build.
 build-demo: tools
 	$(BUILD_DEV) --bin janus --bin janus-broker --bin janus-controller --example shop
-	$(DEV_CFLAGS) cargo build --locked -p disk-faults
+	$(DEV_CFLAGS) cargo build --locked -p preload
 
 # Runs the online shop on a cluster through two faults and two mode switches, and reports lost and duplicated records.
 # Without ZooKeeper it skips the switches. On a terminal, the shop and its console keep running until Ctrl-C.

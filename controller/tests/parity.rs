@@ -187,7 +187,7 @@ async fn compare(image: &ClusterImage, stores: &[StoreUnderTest], step: &Step) {
 
 #[tokio::test]
 async fn all_stores_hold_the_same_metadata_across_switches() {
-    let server = ensemble::Server::new(500);
+    let server = in_memory_zookeeper::Server::new(500);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let serving = tokio::spawn(server.serve(listener));

@@ -24,7 +24,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use client::Bootstrap;
+use admin_client::Bootstrap;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
@@ -176,7 +176,7 @@ impl Machines {
         machines.generate_deployment(MACHINES.len());
         if secure {
             machines.bootstrap.credentials =
-                client::Credentials::read(&machines.deployment().join("client.properties"))
+                admin_client::Credentials::read(&machines.deployment().join("client.properties"))
                     .unwrap();
         }
         MACHINES.into_iter().for_each(|number| machines.add(number));

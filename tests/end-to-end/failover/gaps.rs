@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use client::Bootstrap;
+use admin_client::Bootstrap;
 use lab::load::{Load, LoadOptions, LoadReport};
 use tests::{Cluster, SHORT_TIMEOUTS, eventually, report, with_cluster};
 use tokio::runtime::Runtime;

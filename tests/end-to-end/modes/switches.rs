@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use client::{Bootstrap, Client};
+use admin_client::{Bootstrap, Client};
 use kafka::messages::create_topics::CreatableTopic;
 use kafka::messages::delete_topics::DeleteTopicState;
 use kafka::messages::{CreateTopicsRequest, DeleteTopicsRequest};

@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 
-use client::{Bootstrap, Client, Credentials};
+use admin_client::{Bootstrap, Client, Credentials};
 use kafka::messages::MetadataRequest;
 use serde_json::Value;
 use tests::{

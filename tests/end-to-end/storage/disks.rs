@@ -5,7 +5,7 @@
 //! is back.
 //!
 //! Each disk is a small tmpfs mounted over a broker's directory, so these tests need root. Slow
-//! disks are simulated by preloading the `disk-faults` library.
+//! disks are simulated by preloading `libdisk_faults.so`.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
@@ -384,7 +384,7 @@ fn a_log_dir_that_is_in_use_or_from_another_cluster_is_rejected() {
 pub(crate) fn start_on_faulty_disk(cluster: &Cluster, broker: i64, fault: &str) -> PathBuf {
     let binaries = std::env::var_os("JANUS_BIN_DIR").expect("JANUS_BIN_DIR names the binaries");
     let library = Path::new(&binaries).join("libdisk_faults.so");
-    assert!(library.exists(), "run: cargo build --release -p disk-faults");
+    assert!(library.exists(), "run: cargo build --release -p preload");
     let trouble = cluster.log_dir(broker).with_file_name("disk");
     cluster
         .janus(&format!("start broker {broker}"))

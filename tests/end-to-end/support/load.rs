@@ -3,7 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Instant;
 
-use client::Bootstrap;
+use admin_client::Bootstrap;
 use history::VerdictKind;
 use lab::load::{Load, LoadOptions, LoadReport};
 use tests::{Cluster, eventually, report};

@@ -6,7 +6,7 @@ use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use client::{Bootstrap, Client, NewTopic};
+use admin_client::{Bootstrap, Client, NewTopic};
 use serde_json::Value;
 use tests::{Browser, Cluster, Mode, report, with_cluster_in};
 

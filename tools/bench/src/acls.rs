@@ -1,7 +1,7 @@
 //! The ACLs of a secured benchmark.
 
+use admin_client::{Bootstrap, Client, check};
 use anyhow::Result;
-use client::{Bootstrap, Client, check};
 use kafka::messages::CreateAclsRequest;
 use kafka::messages::create_acls::AclCreation;
 

@@ -1,8 +1,8 @@
 //! The system under test: a cluster of local processes.
 
+use admin_client::Bootstrap;
 use anyhow::{Context, Result};
 use async_trait::async_trait;
-use client::Bootstrap;
 use cluster::Role;
 use tempfile::TempDir;
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::time::{Duration, Instant};
 
+use admin_client::{Bootstrap, CALL_TIMEOUT, Connection, Credentials, check};
 use anyhow::{Context, Result};
-use client::{Bootstrap, CALL_TIMEOUT, Connection, Credentials, check};
 use kafka::messages::FindCoordinatorRequest;
 use kafka::{ErrorCode, Request, Str};
 

@@ -3,8 +3,8 @@
 
 use std::ops::Range;
 
+use admin_client::{Bootstrap, CALL_TIMEOUT, Connection};
 use anyhow::{Context, Result};
-use client::{Bootstrap, CALL_TIMEOUT, Connection};
 use kafka::Str;
 use kafka::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use kafka::messages::{ConsumerGroupHeartbeatRequest, MetadataRequest, OffsetCommitRequest};

@@ -5,19 +5,19 @@
 
 use std::time::{Duration, Instant};
 
+use admin_client::{Bootstrap, Connection, check};
 use anyhow::{Context, Result, bail};
-use client::{Bootstrap, Connection, check};
 use kafka::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use records::BatchBuilder;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::cluster::AdjustableCluster;
-use crate::load;
 use crate::machine::CpuMeter;
-use crate::probe::{self, Topic};
+use crate::probe::Topic;
 use crate::scenario::Metric;
 use crate::workload::Measurement;
+use crate::{load, probe};
 
 /// The broker timeouts from `docs/operations/tuning.md`, which keep the write outage after a broker
 /// hangs below one second.

@@ -1,9 +1,9 @@
 //! The Janus cluster to benchmark, in ZooKeeper or raft mode. It is a local cluster like the one
 //! that `janus up` creates, but with Kafka's default settings.
 
+use admin_client::Bootstrap;
 use anyhow::{Context, Result};
 use async_trait::async_trait;
-use client::Bootstrap;
 use cluster::secure::{SecurityFiles, admin_credentials};
 use cluster::{LocalCluster, Mode, Role, ServerId, StartResult, UpOptions, find_binaries};
 use tempfile::TempDir;

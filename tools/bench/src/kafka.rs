@@ -2,9 +2,9 @@
 
 use std::fs;
 
+use admin_client::Bootstrap;
 use anyhow::{Context, Result};
 use async_trait::async_trait;
-use client::Bootstrap;
 use cluster::{KafkaCluster, KafkaOptions, KafkaRelease};
 use tempfile::TempDir;
 

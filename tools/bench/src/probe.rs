@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use ::client::{Bootstrap, Connection};
+use admin_client::{Bootstrap, Connection};
 use anyhow::{Context, Result, bail};
 use kafka::messages::metadata::{MetadataRequest, MetadataRequestTopic, MetadataResponse};
 use lab::client;

@@ -4,8 +4,8 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 use std::{fmt, slice};
 
+use admin_client::{Bootstrap, Client, NewTopic};
 use anyhow::{Context, Result, anyhow, bail};
-use client::{Bootstrap, Client, NewTopic};
 use cluster::{LocalCluster, Mode, Role, ServerId, UpOptions, find_binaries};
 use kafka::messages::metadata::{MetadataResponsePartition, MetadataResponseTopic};
 use lab::report::{max_or_zero, median};

@@ -1,7 +1,7 @@
 //! Registers many transactional ids with InitProducerId, to measure the memory that they use.
 
+use admin_client::Bootstrap;
 use anyhow::Result;
-use client::Bootstrap;
 use kafka::Str;
 use kafka::messages::InitProducerIdRequest;
 use tokio::task::JoinSet;

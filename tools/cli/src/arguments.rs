@@ -5,8 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use admin_client::{Bootstrap, Client, Credentials, WaitPolicy};
 use anyhow::{Context as _, Result};
 use clap::{Args, Parser, Subcommand};
+use cluster::{LocalCluster, find_binaries};
 use grpc::auth::Secret;
 use indicatif::ProgressBar;
 
@@ -18,8 +20,6 @@ use crate::commands::{
 };
 use crate::contexts::{Context, Contexts};
 use crate::output::{Format, Output, can_prompt, confirm};
-use client::{Bootstrap, Client, Credentials, WaitPolicy};
-use cluster::{LocalCluster, find_binaries};
 
 const DATA_DEFAULT: &str = "janus-data";
 const BOOTSTRAP_DEFAULT: &str = "localhost:9092";

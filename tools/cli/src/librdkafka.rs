@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-use client::Credentials;
+use admin_client::Credentials;
 use rdkafka::ClientContext;
 use rdkafka::client::OAuthToken;
 use rdkafka::consumer::ConsumerContext;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_client::groups::Group;
+use admin_client::{Client, EARLIEST, Position, Resource};
 use anyhow::{Context, Result};
-use client::groups::Group;
-use client::{Client, EARLIEST, Position, Resource};
 use kafka::messages::DescribeLogDirsRequest;
 use kafka::messages::describe_log_dirs::DescribableLogDirTopic;
 use serde::{Deserialize, Serialize};
@@ -48,7 +48,7 @@ pub(crate) enum Query {
         partition: i32,
         offset: i64,
         #[serde(default)]
-        isolation: client::Isolation,
+        isolation: admin_client::Isolation,
     },
     Broker {
         id: i32,
@@ -181,7 +181,7 @@ impl ClusterMonitor {
         let led = partitions.filter_map(|it| Some((it.leader?, (key.clone(), it.index))));
         let led: Vec<(i32, TopicPartition)> = led.collect();
         let first = query_offsets(&mut links, led.iter().cloned(), EARLIEST).await;
-        let end = query_offsets(&mut links, led.into_iter(), client::LATEST).await;
+        let end = query_offsets(&mut links, led.into_iter(), admin_client::LATEST).await;
         let behind = match topic.partitions.iter().any(|it| it.is_under_replicated()) {
             true => replica_lags(&mut links, &layout, &key).await,
             false => BTreeMap::new(),

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::UNIX_EPOCH;
 
-use anyhow::{Context, Result, bail};
-use bytes::Bytes;
-use client::placement::{balance, place};
-use client::{
+use admin_client::placement::{balance, place};
+use admin_client::{
     ADMIN_TIMEOUT_MS, Change as Setting, Client, NewTopic, Position, Resource, check,
     partition_of_key,
 };
+use anyhow::{Context, Result, bail};
+use bytes::Bytes;
 use cluster::{LocalCluster, Mode, Network, Role, ServerId};
 use kafka::messages::ProduceRequest;
 use kafka::messages::produce::{PartitionProduceData, TopicProduceData};

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use admin_client::{Bootstrap, ClientError, Connection, Credentials};
 use anyhow::{Result, bail};
-use client::{Bootstrap, ClientError, Connection, Credentials};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use kafka::Request;

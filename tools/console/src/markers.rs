@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use client::lag::{self, Backlog};
+use admin_client::lag::{self, Backlog};
 
 use crate::links::BrokerConnections;
 use crate::watch::{ClusterModel, GroupCommits};

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use admin_client::{Bootstrap, ClientError, DiskUsage, Isolation, LATEST};
 use anyhow::Result;
-use client::{Bootstrap, ClientError, DiskUsage, Isolation, LATEST};
 use cluster::{LocalCluster, Probe, ServerId};
 use futures::future::join_all;
 use kafka::ErrorCode;

@@ -11,10 +11,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use admin_client::{EARLIEST, Isolation, LATEST};
 use anyhow::{Context, Result, bail};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
-use client::{EARLIEST, Isolation, LATEST};
 use memchr::memmem::Finder;
 use records::Record;
 use serde::{Deserialize, Serialize};

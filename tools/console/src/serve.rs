@@ -120,7 +120,11 @@ pub struct ConsoleListener {
 impl ConsoleListener {
     /// Binds `port`, or any port if it is 0. Requires a token if other hosts can reach the address,
     /// or if the console has credentials, which other local users must not be able to use.
-    pub async fn bind(ip: IpAddr, port: u16, credentials: &client::Credentials) -> Result<Self> {
+    pub async fn bind(
+        ip: IpAddr,
+        port: u16,
+        credentials: &admin_client::Credentials,
+    ) -> Result<Self> {
         let listener = TcpListener::bind(SocketAddr::new(ip, port)).await.with_context(|| {
             format!(
                 "cannot listen on {ip}, port {port}; choose a different port with --port, or \

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use client::DiskUsage;
+use admin_client::DiskUsage;
 use cluster::{Health, Mode, Status};
 use serde::Serialize;
 use serde_json::Value;

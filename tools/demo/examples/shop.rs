@@ -23,7 +23,7 @@ async fn main() -> anyhow::Result<()> {
     };
     let faults = faults.iter().map(|fault| fault_action(fault)).collect::<anyhow::Result<_>>()?;
     let options = Options {
-        bootstrap: client::Bootstrap::plaintext(bootstrap),
+        bootstrap: admin_client::Bootstrap::plaintext(bootstrap),
         seconds,
         input,
         seed: 1,

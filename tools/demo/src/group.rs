@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use ::client::Bootstrap;
+use admin_client::Bootstrap;
 use anyhow::Context;
 use lab::client::{self, Settings};
 use lab::publisher::RunClock;

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use ::client::Bootstrap;
+use admin_client::Bootstrap;
 use anyhow::Context;
 use lab::client;
 use lab::publisher::{

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use ::client::Bootstrap;
+use admin_client::Bootstrap;
 use anyhow::{Context, ensure};
 use lab::client::{self, Settings};
 use lab::final_read::{self, ReadOutcome, ReadRange};

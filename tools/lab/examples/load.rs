@@ -17,7 +17,7 @@ async fn main() -> anyhow::Result<()> {
         anyhow::bail!("usage: load HOST:PORT TOPIC SECONDS");
     };
     let seconds = Duration::from_secs(seconds.parse().context("SECONDS must be a number")?);
-    let mut options = LoadOptions::new(&client::Bootstrap::plaintext(bootstrap), topic);
+    let mut options = LoadOptions::new(&admin_client::Bootstrap::plaintext(bootstrap), topic);
     // Additional librdkafka settings: `CLIENT="debug=topic;linger.ms=0"`.
     let more = std::env::var("CLIENT").unwrap_or_default();
     options.client.extend(more.split(';').filter_map(|setting| {

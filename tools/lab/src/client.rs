@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-pub use ::client::partition_of_key;
+use admin_client::Bootstrap;
+pub use admin_client::partition_of_key;
 use anyhow::{Context, bail};
-use client::Bootstrap;
 use rdkafka::ClientConfig;
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;

@@ -1,6 +1,6 @@
 //! Injects disk faults: IO errors and delays, loss of unsynced data, and bit flips.
 //!
-//! The preloaded `disk-faults` library injects errors and delays inside the server's process. For
+//! The preloaded `libdisk_faults.so` injects errors and delays inside the server's process. For
 //! data loss and bit flips, this module modifies the files of a killed server.
 
 use std::fs::File;
@@ -14,7 +14,7 @@ use util::atomic_file;
 
 use crate::experiment::DiskFault;
 
-/// The extended attribute in which the `disk-faults` library records a file's length at its last
+/// The extended attribute in which `libdisk_faults.so` records a file's length at its last
 /// sync.
 const SYNCED: &str = "user.synced";
 /// The size of a batch's base offset and length fields. The batch length excludes both.

@@ -3,8 +3,8 @@
 
 use std::fs;
 
+use admin_client::Client;
 use anyhow::{Context, Result, bail};
-use client::Client;
 use config::directory::ClusterId;
 use util::text;
 

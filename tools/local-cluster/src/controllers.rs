@@ -162,7 +162,7 @@ pub(super) async fn fetch_image(
 pub fn tool_credentials(
     secret: &Secret,
     cluster_id: &str,
-    client: &client::Credentials,
+    client: &admin_client::Credentials,
 ) -> Credentials {
     Credentials::new(Some(secret), cluster_id, PeerRole::Tool, -1)
         .with_tls(client.controller_tls.clone())

@@ -1,4 +1,4 @@
-//! Disk fault injection: a server is started with the `disk-faults` library preloaded.
+//! Disk fault injection: a server is started with `libdisk_faults.so` preloaded.
 //!
 //! ```text
 //! DIR/broker-1/data/     its disk
@@ -13,12 +13,12 @@ use anyhow::{Result, bail};
 
 const LIBRARY: &str = "libdisk_faults.so";
 
-/// The disk of a server that runs with the `disk-faults` library.
+/// The disk of a server that runs with `libdisk_faults.so`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FaultyDisk {
     /// The data directory that faults apply to.
     pub data: PathBuf,
-    /// The control file that tells the `disk-faults` library which disk fault to inject.
+    /// The control file that tells `libdisk_faults.so` which disk fault to inject.
     pub trouble: PathBuf,
 }
 
@@ -38,7 +38,7 @@ impl FaultyDisk {
     }
 }
 
-/// Finds the `disk-faults` shared library in `binaries` or in `binaries/../lib`.
+/// Finds `libdisk_faults.so` in `binaries` or in `binaries/../lib`.
 pub fn find_disk_faults(binaries: &Path) -> Result<PathBuf> {
     let places = [binaries.join(LIBRARY), binaries.join("../lib").join(LIBRARY)];
     match places.into_iter().find(|path| path.is_file()) {

@@ -23,8 +23,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_client::{Bootstrap, Credentials};
 use anyhow::{Context, Result, bail};
-use client::{Bootstrap, Credentials};
 
 mod apache_kafka;
 mod brokers;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use admin_client::{Bootstrap, Client, ClientError, Connection};
 use anyhow::{Context, Result, anyhow, bail};
 use grpc::auth::Credentials;
 use kafka::ErrorCode;
@@ -14,7 +15,6 @@ use super::health::add_voter_command;
 use super::state::{ClusterState, Role, ServerId};
 use super::view::{QuorumView, View, describe_cluster};
 use super::{LocalCluster, POLL_INTERVAL, zookeeper};
-use client::{Bootstrap, Client, ClientError, Connection};
 
 /// How long servers may take to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -177,10 +177,11 @@ impl LocalCluster {
 /// is not being started. Returns false if the elections make no progress.
 async fn wait_for_leaders(
     endpoint: &str,
-    credentials: &client::Credentials,
+    credentials: &admin_client::Credentials,
 ) -> Result<bool, ClientError> {
     let (mut fewest, mut progress_at) = (usize::MAX, Instant::now());
-    let mut connection = Connection::open(endpoint, credentials, client::CALL_TIMEOUT).await?;
+    let mut connection =
+        Connection::open(endpoint, credentials, admin_client::CALL_TIMEOUT).await?;
     let request =
         MetadataRequest { topics: None, allow_auto_topic_creation: false, ..Default::default() };
     loop {
@@ -207,7 +208,7 @@ struct ReadinessProbe {
     waiting: BTreeMap<ServerId, (String, Option<Connection>)>,
     cluster_id: String,
     credentials: Credentials,
-    client_credentials: client::Credentials,
+    client_credentials: admin_client::Credentials,
 }
 
 impl ReadinessProbe {

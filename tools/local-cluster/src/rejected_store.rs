@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use client::{Bootstrap, Connection, Credentials};
+use admin_client::{Bootstrap, Connection, Credentials};
 use futures::future::join_all;
 use kafka::messages::DescribeClusterRequest;
 

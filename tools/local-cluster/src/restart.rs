@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use admin_client::{Bootstrap, CatchUpTracker, Client, WaitPolicy};
 use anyhow::{Result, bail};
 
 use super::environment::Environment;
 use super::state::{ClusterState, Role, ServerId};
 use super::view::{PartitionView, View};
 use super::{LocalCluster, POLL_INTERVAL, zookeeper};
-use client::{Bootstrap, CatchUpTracker, Client, WaitPolicy};
 
 impl LocalCluster {
     /// Restarts a server gracefully and waits until it is ready. Returns false if the shutdown

@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use admin_client::Credentials;
 use anyhow::{Context, Result};
-use client::Credentials;
 use security::{ScramCredential, ScramMechanism};
 use serde::{Deserialize, Serialize};
 use tls::issue::CertificateAuthority;

@@ -3,15 +3,14 @@
 use std::fs;
 use std::time::Duration;
 
+use admin_client::{Bootstrap, Client, check};
 use anyhow::{Context, Result, bail};
-use client::{Bootstrap, Client, check};
 
 use super::process::{Process, Signal};
 use super::properties::SECRET_FILE;
-use super::secure;
 use super::state::{ClusterState, Role, ServerId, lock};
 use super::target::{ServerSelector, Target};
-use super::{LocalCluster, remove_directory, zookeeper};
+use super::{LocalCluster, remove_directory, secure, zookeeper};
 
 /// How long a graceful shutdown may take before the server is killed.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);

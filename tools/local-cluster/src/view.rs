@@ -7,19 +7,19 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use admin_client::{Client, ClientError, Connection};
 use anyhow::Result;
 use config::directory::format_uuid;
 use grpc::DescribeQuorumReply;
 use grpc::auth::Credentials;
+use kafka::messages::describe_quorum::{PartitionData, TopicData};
 use kafka::messages::{
     DescribeClusterRequest, DescribeClusterResponse, DescribeQuorumRequest, DescribeQuorumResponse,
     MetadataResponse,
-    describe_quorum::{PartitionData, TopicData},
 };
 use metadata::{ClusterImage, Uuid, unclean_recovery};
 
 use super::controllers::{QuorumResponses, describe_quorum};
-use client::{Client, ClientError, Connection};
 
 /// Kafka's metadata topic, which a DescribeQuorum request must name.
 const METADATA_TOPIC: &str = "__cluster_metadata";

@@ -10,8 +10,8 @@ mod server;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use ensemble::Server as Ensemble;
-use ensemble::protocol::{
+use in_memory_zookeeper::Server as Ensemble;
+use in_memory_zookeeper::protocol::{
     ConnectRequest, ConnectResponse, EventKind, Operation, Packet, Request, Response, WatchKind,
 };
 use proptest::collection::vec;

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use config::directory::{self, ClusterId};
-use ensemble::Ensemble;
+use in_memory_zookeeper::Ensemble;
 use metadata::Uuid;
 use metadata_raft::memory::MemoryDisk;
 

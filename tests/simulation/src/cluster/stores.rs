@@ -29,7 +29,7 @@ use crate::kernel::NodeId;
 /// The raft logs and ZooKeeper data, which survive restarts but are not files. Clones share them.
 #[derive(Clone)]
 pub struct PersistentStores {
-    pub ensemble: ensemble::Server,
+    pub ensemble: in_memory_zookeeper::Server,
     pub logs: RaftLogs,
 }
 

@@ -1,7 +1,7 @@
 //! The servers of a ZooKeeper ensemble, simulated by the crate `ensemble`. The client library is
 //! production code.
 
-use ensemble::Server;
+use in_memory_zookeeper::Server;
 use tokio::net::TcpListener;
 
 use super::{ClusterLayout, StopSignal};

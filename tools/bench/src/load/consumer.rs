@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use ::client::Bootstrap;
+use admin_client::Bootstrap;
 use anyhow::{Context, Result};
 use hdrhistogram::Histogram;
 use lab::client::{self, Settings};

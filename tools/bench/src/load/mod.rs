@@ -9,14 +9,13 @@
 //! One priming record per partition is produced and consumed before the meter starts, which
 //! establishes connections, leaders and consumer positions.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use admin_client::Bootstrap;
 use anyhow::{Context, Result, anyhow, bail};
-use client::Bootstrap;
 use hdrhistogram::Histogram;
 
 use crate::cluster::Server;

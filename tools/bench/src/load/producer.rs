@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ::client::Bootstrap;
+use admin_client::Bootstrap;
 use anyhow::{Context, Result, bail};
 use hdrhistogram::Histogram;
 use lab::client::{self, Settings};

@@ -3,8 +3,8 @@
 
 use std::time::{Duration, Instant};
 
+use admin_client::{Bootstrap, Client, NewTopic};
 use anyhow::{Context, Result, ensure};
-use client::{Bootstrap, Client, NewTopic};
 use kafka::messages::ListOffsetsRequest;
 use kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 
@@ -68,7 +68,7 @@ async fn assignments(bootstrap: &Bootstrap, name: &str) -> Result<Vec<Assignment
         let led = Vec::from_iter(led.map(|it| it.partition_index));
         let latest = |&partition_index| ListOffsetsPartition {
             partition_index,
-            timestamp: client::LATEST,
+            timestamp: admin_client::LATEST,
             ..Default::default()
         };
         let topics = vec![ListOffsetsTopic {

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use admin_client::Client;
 use anyhow::{Result, ensure};
 use clap::{ArgGroup, Args, Subcommand};
-use client::Client;
 use security::{
     AclBinding, AclEntry, AclFilter, CLUSTER_NAME, Operation, PatternFilter, PatternType,
     Permission, Principal, ResourcePattern, ResourceType, WILDCARD,

@@ -219,7 +219,7 @@ impl Remove {
             status.brokers.iter().filter(|it| it.id != id && it.state == BrokerState::Running);
         let others: Vec<String> = others.map(|it| format!("{}:{}", it.host, it.port)).collect();
         common
-            .client_of(&client::Bootstrap::new(others.join(","), &common.credentials()))
+            .client_of(&admin_client::Bootstrap::new(others.join(","), &common.credentials()))
             .await?
             .unregister_broker(id)
             .await?;

@@ -1,8 +1,8 @@
 //! `janus can-stop`: whether a server can stop without an outage.
 
+use admin_client::WaitPolicy;
 use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
-use client::WaitPolicy;
 use cluster::{Probe, Role, ServerId, StopCheck};
 use indicatif::ProgressBar;
 use serde_json::json;

@@ -1,5 +1,6 @@
 //! `janus config`: dynamic configuration of a running cluster, and what keys mean.
 
+use admin_client::{Change, Resource};
 use anyhow::Result;
 use clap::{Args, Subcommand, ValueEnum};
 use config::{Key, Scope, Support as KeyUsage, UpdateMode};
@@ -10,7 +11,6 @@ use serde_json::json;
 use crate::Usage;
 use crate::arguments::{GlobalOptions, parse_key_value};
 use crate::output::{Format, Table, print};
-use client::{Change, Resource};
 
 /// View, update and explain configuration
 #[derive(Debug, Subcommand)]

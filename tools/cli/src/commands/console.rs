@@ -89,7 +89,7 @@ pub(crate) async fn serve_local(cluster: &LocalCluster, output: &Output) -> Resu
 
 /// Binds the default port, or any free port if that is taken.
 pub(crate) async fn bind_default_port(
-    credentials: &client::Credentials,
+    credentials: &admin_client::Credentials,
 ) -> Result<ConsoleListener> {
     match ConsoleListener::bind(HERE, PORT_DEFAULT, credentials).await {
         Ok(address) => Ok(address),

@@ -6,12 +6,12 @@ use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use admin_client::{
+    Bootstrap, Client, ClientActivity, EARLIEST, Isolation, LATEST, PartitionName, Position, check,
+};
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
-use client::{
-    Bootstrap, Client, ClientActivity, EARLIEST, Isolation, LATEST, PartitionName, Position, check,
-};
 use futures::{FutureExt, StreamExt};
 use kafka::messages::MetadataResponse;
 use rdkafka::config::{ClientConfig, RDKafkaLogLevel};

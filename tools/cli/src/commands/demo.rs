@@ -7,9 +7,9 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use admin_client::Bootstrap;
 use anyhow::{Context, Result, anyhow};
 use clap::Args;
-use client::Bootstrap;
 use cluster::{LocalCluster, Mode, ServerId, ServerSelector, Target, UpOptions, find_binaries};
 use demo::{
     FaultAction, FaultFuture, Options, ProgressEvent, ProgressPrinter, Report, Topic, Verdict,

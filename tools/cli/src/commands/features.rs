@@ -1,8 +1,8 @@
 //! `janus features`: shows feature levels and builds, and finalizes an upgrade.
 
+use admin_client::{ADMIN_TIMEOUT_MS, check};
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
-use client::{ADMIN_TIMEOUT_MS, check};
 use cluster::{Features, ServerBuild, describe_quorum};
 use kafka::messages::update_features::FeatureUpdateKey;
 use kafka::messages::{ApiVersionsRequest, UpdateFeaturesRequest};

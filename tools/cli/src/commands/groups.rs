@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use admin_client::Position;
+use admin_client::groups::{Group, OffsetReset, partition_names};
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use client::Position;
-use client::groups::{Group, OffsetReset, partition_names};
 use serde_json::json;
 use util::text;
 use util::words::plural;

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use admin_client::Credentials;
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand, ValueEnum};
-use client::Credentials;
 use cluster::{KafkaRelease, Mode};
 use lab::experiment::{
     BuiltInExperiment, Experiment, Sweep, TEMPLATE, Timeouts, built_in, line_of_key,

@@ -9,10 +9,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use admin_client::{Bootstrap, ClientActivity};
 use anyhow::{Context, Result, anyhow, bail};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use client::{Bootstrap, ClientActivity};
 use futures::future::OptionFuture;
 use rdkafka::ClientConfig;
 use rdkafka::client::{ClientContext, OAuthToken};

@@ -1,8 +1,8 @@
 //! `janus quotas`: lists, sets and removes client quotas.
 
+use admin_client::check;
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
-use client::check;
 use kafka::Str;
 use kafka::messages::alter_client_quotas::{EntityData, EntryData, OpData};
 use kafka::messages::describe_client_quotas::ComponentData;

@@ -1,9 +1,9 @@
 //! Helpers for the commands that reassign partitions: the `--throttle` flag, and plan and progress
 //! output.
 
+use admin_client::placement::Placement;
+use admin_client::{Client, MoveProgress, ReplicaLayout};
 use clap::Args;
-use client::placement::Placement;
-use client::{Client, MoveProgress, ReplicaLayout};
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use util::words::{brokers, bytes, plural};

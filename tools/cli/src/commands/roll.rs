@@ -2,9 +2,9 @@
 
 use std::process::Stdio;
 
+use admin_client::{Bootstrap, Change, Resource, WaitPolicy};
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, ValueEnum};
-use client::{Bootstrap, Change, Resource, WaitPolicy};
 use cluster::{BrokerState, ControllerRole, Probe, Role, ServerId, Status, wait_until_in_sync};
 use metadata::healing;
 use serde::Serialize;

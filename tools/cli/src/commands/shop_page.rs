@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use admin_client::{Bootstrap, Credentials};
 use anyhow::Result;
-use client::{Bootstrap, Credentials};
 use cluster::{LocalCluster, ServerId};
 use console::{ClusterMonitor, ConsoleListener};
 use demo::ShopSnapshot;

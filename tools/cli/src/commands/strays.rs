@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use admin_client::{Client, Connection, Credentials};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::{Args, Subcommand};
-use client::{Client, Connection, Credentials};
 use config::directory::{format_uuid, parse_uuid};
 use indicatif::HumanBytes;
 use metadata::Uuid;
@@ -176,7 +176,7 @@ impl BrokerReports {
         brokers.retain(|it| selection.broker.is_none_or(|id| id == it.id));
         ensure!(!brokers.is_empty(), "no such broker; see `janus brokers list`");
         let addresses = brokers.iter().map(|it| (it.id, format!("{}:{}", it.host, it.port)));
-        let timeout = common.timeout().min(client::CALL_TIMEOUT);
+        let timeout = common.timeout().min(admin_client::CALL_TIMEOUT);
         let mut survey = Self {
             addresses: addresses.collect(),
             credentials: common.credentials(),

@@ -3,10 +3,10 @@
 
 use std::time::UNIX_EPOCH;
 
+use admin_client::PartitionName;
+use admin_client::transactions::Transaction;
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
-use client::PartitionName;
-use client::transactions::Transaction;
 use serde_json::json;
 use util::words::duration;
 

@@ -3,10 +3,10 @@
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
+use admin_client::{Client, Destination, RoutedResponse, check};
 use anyhow::{Context, Result, bail, ensure};
 use authentication::scram::{random_salt, salted_password};
 use clap::{Args, Subcommand};
-use client::{Client, Destination, RoutedResponse, check};
 use kafka::ErrorCode;
 use kafka::messages::alter_user_scram_credentials::{
     ScramCredentialDeletion, ScramCredentialUpsertion,

@@ -3,8 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use admin_client::Client;
 use anyhow::{Context, Result, anyhow, bail};
 use clap::Args;
+use cluster::{
+    LocalCluster, QuorumResponses, QuorumView, RejectedStore, Role, Status, describe_quorum,
+    tool_credentials,
+};
 use grpc::auth::Credentials;
 use grpc::change_quorum_request::Change;
 use grpc::client::ControllerClient;
@@ -14,11 +19,6 @@ use tokio::time::timeout;
 use tonic::Code;
 
 use crate::arguments::GlobalOptions;
-use client::Client;
-use cluster::{
-    LocalCluster, QuorumResponses, QuorumView, RejectedStore, Role, Status, describe_quorum,
-    tool_credentials,
-};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for an active controller. Long enough for an election if a majority of the

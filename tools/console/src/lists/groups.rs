@@ -52,7 +52,11 @@ impl ClusterMonitor {
             (response.error_code, rows.collect())
         });
         let ((mut all, mut gaps), may_describe) = tokio::join!(listed, self.may_describe_cluster());
-        gaps.extend(ListingWarning::without_coordinator(&layout, client::OFFSETS_TOPIC, "groups"));
+        gaps.extend(ListingWarning::without_coordinator(
+            &layout,
+            admin_client::OFFSETS_TOPIC,
+            "groups",
+        ));
         if let Some(all) = &mut all {
             all.sort_by(|a, b| a.name.cmp(&b.name));
             // Deduplicate, because two brokers may list a group while its coordinator moves.

@@ -1,8 +1,8 @@
 //! Lists transactional IDs for the console, starting with those that have an open transaction, and
 //! finds hanging transactions.
 
+use admin_client::transactions::OpenTransaction;
 use anyhow::Result;
-use client::transactions::OpenTransaction;
 use futures::future::join_all;
 use kafka::ErrorCode;
 use kafka::messages::describe_transactions::TransactionState;
@@ -79,7 +79,7 @@ impl ClusterMonitor {
         let ((mut all, mut gaps), sees_all) = tokio::join!(listed, self.has_no_authorizer());
         gaps.extend(ListingWarning::without_coordinator(
             &layout,
-            client::TRANSACTION_STATE_TOPIC,
+            admin_client::TRANSACTION_STATE_TOPIC,
             "transactions",
         ));
         if let Some(all) = &mut all {

@@ -1,8 +1,8 @@
 //! Fetches ranges of offsets from one leader, and selects the records to show.
 
+use admin_client::Isolation;
 use anyhow::{Result, bail};
 use bytes::Bytes;
-use client::Isolation;
 use kafka::ErrorCode;
 use kafka::messages::FetchRequest;
 use kafka::messages::fetch::{FetchPartition, FetchTopic};

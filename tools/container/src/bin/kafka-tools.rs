@@ -8,9 +8,9 @@ use std::process::{Command, ExitCode, Stdio};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
+use admin_client::{Bootstrap, Client, Credentials};
 use anyhow::{Context, Result, bail};
 use clap::Parser;
-use client::{Bootstrap, Client, Credentials};
 use container::tools::{OutputHandling, Step, steps};
 use kafka::ApiKey;
 use kafka::messages::ApiVersionsRequest;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use admin_client::{Bootstrap, Client, EARLIEST, LATEST, Resource};
 use bytes::Bytes;
-use client::{Bootstrap, Client, EARLIEST, LATEST, Resource};
 use kafka::ErrorCode;
 use kafka::messages::fetch::{FetchPartition, FetchTopic};
 use kafka::messages::{FetchRequest, ListGroupsRequest};

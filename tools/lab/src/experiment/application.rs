@@ -1,6 +1,6 @@
 //! The `[application]` section, for `janus lab run EXPERIMENT -- COMMAND`.
 
-use application::FindingKind;
+use application_history::FindingKind;
 use serde::Deserialize;
 
 use super::file::{one_or_more, some_within};

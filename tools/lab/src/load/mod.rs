@@ -31,7 +31,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use ::client::Bootstrap;
+use admin_client::Bootstrap;
 use anyhow::{Context, bail, ensure};
 use history::{Action, FinalRead, History, Key, Verdict};
 use serde::Serialize;

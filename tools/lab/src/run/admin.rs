@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use client::{Bootstrap, Change, Client, Resource};
+use admin_client::{Bootstrap, Change, Client, Resource};
 use tokio::task::JoinSet;
 use util::locks::lock;
 

@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use admin_client::{Bootstrap, Client, ClientError, Connection};
 use anyhow::{Context, Result, ensure};
-use client::{Bootstrap, Client, ClientError, Connection};
 use cluster::{Role, ServerId};
 use futures::future::join_all;
 use kafka::messages::MetadataRequest;

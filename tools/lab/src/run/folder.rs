@@ -218,10 +218,12 @@ impl RunDirectory {
         &self,
         system: &str,
         repeat: u32,
-        history: &application::event::History,
+        history: &application_history::event::History,
     ) -> Result<()> {
         let path = self.path.join(format!("histories/{system}-{repeat:03}.jsonl.zst"));
-        write_compressed(&path, |file| Ok(application::file::write(history, BufWriter::new(file))?))
+        write_compressed(&path, |file| {
+            Ok(application_history::file::write(history, BufWriter::new(file))?)
+        })
     }
 
     pub(super) fn create_log_directory(&self, system: &str, repeat: u32) -> Result<PathBuf> {
@@ -307,11 +309,13 @@ pub fn read_history(path: &Path) -> Result<(History, FinalRead)> {
 
 /// Reads the recorded Kafka traffic of a user's application. Returns `None` for another kind of
 /// file, such as the built-in workload's operations.
-pub fn read_application_history(path: &Path) -> Result<Option<application::event::History>> {
+pub fn read_application_history(
+    path: &Path,
+) -> Result<Option<application_history::event::History>> {
     let read = || -> Result<_> {
         let mut file = open_history(path)?;
-        let is_history = application::file::is_history(file.fill_buf()?);
-        Ok(is_history.then(|| application::file::read(file)).transpose()?)
+        let is_history = application_history::file::is_history(file.fill_buf()?);
+        Ok(is_history.then(|| application_history::file::read(file)).transpose()?)
     };
     read().with_context(|| format!("cannot read {}", path.display()))
 }

@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use application::Latency;
+use application_history::Latency;
 use serde::{Deserialize, Serialize};
 
 use super::measures::us_to_ms;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use client::{Bootstrap, Client, Connection};
+use admin_client::{Bootstrap, Client, Connection};
 use kafka::messages::metadata::MetadataRequestTopic;
 use kafka::messages::offset_fetch::OffsetFetchRequestGroup;
 use kafka::messages::{MetadataRequest, OffsetFetchRequest};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use application::Proxy;
+use application_history::Proxy;
 use cluster::{LinkFaults, Network, Role, ServerId};
 
 use crate::experiment::{Direction, FaultKind};

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use admin_client::Client;
 use anyhow::{Context, Result};
-use client::Client;
 use cluster::{Mode, Role, ServerId};
 use critical_path::{Outage, RecordedEvent};
 use history::{FinalRead, History, VerdictKind};

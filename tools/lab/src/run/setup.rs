@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use admin_client::{Client, Resource};
 use anyhow::Result;
-use client::{Client, Resource};
 use serde::{Deserialize, Serialize};
 
 use crate::system::System;

@@ -8,8 +8,8 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use application::event::Event;
-use application::{Process, Proxy, Recording};
+use application_history::event::Event;
+use application_history::{Process, Proxy, Recording};
 use tokio::process::Command;
 use util::locks::lock;
 

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use admin_client::Client;
 use anyhow::{Context, Result, bail};
-use client::Client;
 use cluster::{Role, ServerId};
 use kafka::messages::{FindCoordinatorRequest, MetadataResponse};
 use rand::rngs::StdRng;
@@ -156,7 +156,11 @@ impl TargetResolver<'_> {
         };
         let response = self.client().await?.call(&request).await?;
         let found = response.coordinators.first().context("the response names no coordinator")?;
-        client::check(format!("cannot find the coordinator of {key}"), found.error_code, None)?;
+        admin_client::check(
+            format!("cannot find the coordinator of {key}"),
+            found.error_code,
+            None,
+        )?;
         Ok(vec![ServerId::broker(found.node_id)])
     }
 

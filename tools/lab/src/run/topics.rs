@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use admin_client::{Client, NewTopic};
 use anyhow::{Context, Result};
-use client::{Client, NewTopic};
 use kafka::ErrorCode;
 use kafka::messages::DeleteTopicsRequest;
 use kafka::messages::delete_topics::DeleteTopicState;

@@ -26,9 +26,9 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use admin_client::{Bootstrap, Client, Credentials};
 use anyhow::{Context, Result, bail};
 use async_trait::async_trait;
-use client::{Bootstrap, Client, Credentials};
 use cluster::{Mode, Network, ServerId, Status};
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use admin_client::Bootstrap;
 use anyhow::{Context, Result, bail};
 use async_trait::async_trait;
-use client::Bootstrap;
 use cluster::{
     FaultyDisk, LocalCluster, Mode, Network, Role, ServerId, ServerSelector, Status, Target,
     UpOptions, WallClock, find_binaries,

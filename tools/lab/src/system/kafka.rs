@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use admin_client::{Bootstrap, Client};
 use anyhow::{Context, Result, bail};
 use async_trait::async_trait;
-use client::{Bootstrap, Client};
 use cluster::{
     FaultyDisk, KafkaCluster, KafkaOptions, KafkaRelease, Mode, Network, Process, Role, ServerId,
     Status, WallClock, find_binaries, find_disk_faults,

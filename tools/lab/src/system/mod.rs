@@ -12,9 +12,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_client::Bootstrap;
 use anyhow::{Result, bail};
 use async_trait::async_trait;
-use client::Bootstrap;
 use cluster::{BrokerState, FaultyDisk, Health, Mode, Network, ServerId, Status, WallClock};
 use serde::{Deserialize, Serialize};
 

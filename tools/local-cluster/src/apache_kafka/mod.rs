@@ -15,17 +15,17 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use admin_client::{Bootstrap, ClientError, Connection, Credentials};
 use anyhow::{Context, Result, bail};
 
 use crate::disk::FaultyDisk;
 use crate::network::Network;
-use crate::ports::{self, PortReservations, ServerCounts};
-use crate::preload::{self, WallClock};
+use crate::ports::{PortReservations, ServerCounts};
+use crate::preload::WallClock;
 use crate::process::{Process, Signal};
 use crate::secure::{SecurityFiles, scram_argument, write_private};
 use crate::state::{Role, Server, ServerId, endpoints};
-use crate::{ready, stop, tail, zookeeper};
-use client::{Bootstrap, ClientError, Connection, Credentials};
+use crate::{ports, preload, ready, stop, tail, zookeeper};
 
 mod java;
 mod properties;

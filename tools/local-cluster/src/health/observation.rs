@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use client::DiskUsage;
+use admin_client::DiskUsage;
 use config::address::ConnectString;
 use grpc::DescribeQuorumReply;
 

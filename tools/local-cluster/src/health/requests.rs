@@ -5,8 +5,8 @@ use std::io::ErrorKind;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use admin_client::{CALL_TIMEOUT, ClientError, Connection, Credentials, DiskUsage};
 use anyhow::Result;
-use client::{CALL_TIMEOUT, ClientError, Connection, Credentials, DiskUsage};
 use config::{Source, compared};
 use kafka::messages::describe_configs::DescribeConfigsResource;
 use kafka::messages::{DescribeConfigsRequest, MetadataRequest};

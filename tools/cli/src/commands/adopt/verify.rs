@@ -4,9 +4,11 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use admin_client::{
+    Client, Destination, EARLIEST, Isolation, LATEST, PartitionName, Resource, check,
+};
 use anyhow::{Context, Result};
 use clap::Args;
-use client::{Client, Destination, EARLIEST, Isolation, LATEST, PartitionName, Resource, check};
 use kafka::ErrorCode;
 use kafka::messages::fetch::{FetchPartition, FetchTopic};
 use kafka::messages::{

@@ -28,14 +28,14 @@ enum Verdict {
     Application {
         verdict: VerdictKind,
         #[serde(flatten)]
-        records: application::Verdict,
+        records: application_history::Verdict,
     },
 }
 
 impl Verdict {
     fn of(path: &Path) -> Result<Self> {
         if let Some(history) = read_application_history(path)? {
-            let records = application::check(&history);
+            let records = application_history::check(&history);
             return Ok(Self::Application { verdict: records.kind(), records });
         }
         let (history, final_read) = read_history(path)?;

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use admin_client::{Resource, check};
 use anyhow::Result;
 use clap::Args;
 use indicatif::HumanBytes;
@@ -12,7 +13,6 @@ use serde_json::json;
 
 use crate::arguments::GlobalOptions;
 use crate::output::Table;
-use client::{Resource, check};
 
 /// The DescribeConfigs source DYNAMIC_TOPIC_CONFIG.
 const SOURCE_TOPIC: i8 = 1;

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use admin_client::{Change, Client, NewTopic, Resource};
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use kafka::messages::metadata::MetadataResponseTopic;
@@ -9,7 +10,6 @@ use serde_json::json;
 
 use crate::Usage;
 use crate::arguments::{GlobalOptions, parse_key_value};
-use client::{Change, Client, NewTopic, Resource};
 
 mod describe;
 mod placement;

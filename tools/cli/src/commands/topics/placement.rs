@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::str::FromStr;
 
+use admin_client::placement::Placement;
+use admin_client::{Client, ElectionResults, ReplicaLayout, placement};
 use anyhow::{Result, bail};
 use clap::Args;
-use client::placement::Placement;
-use client::{Client, ElectionResults, ReplicaLayout, placement};
 use serde_json::json;
 use util::words::{bytes, plural};
 

@@ -130,7 +130,8 @@ impl<'a> Session<'a> {
             }
             ApiKey::ListOffsets => {
                 for topic in ListOffsetsRequest::decode(body, version)?.topics {
-                    let asked = topic.partitions.iter().filter(|it| it.timestamp == client::LATEST);
+                    let asked =
+                        topic.partitions.iter().filter(|it| it.timestamp == admin_client::LATEST);
                     latest.extend(
                         asked.map(|it| Partition(topic.name.to_string(), it.partition_index)),
                     );

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use admin_client::{Bootstrap, Client};
 use anyhow::{Context, Result};
-use application::Recording;
-use application::event::{Event, Partition};
-use client::{Bootstrap, Client};
+use application_history::Recording;
+use application_history::event::{Event, Partition};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use rdkafka::producer::{FutureProducer, FutureRecord};

@@ -9,15 +9,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Result;
-use application::Verdict;
+use application_history::Verdict;
 use history::VerdictKind;
+use repeat::ApplicationRunner;
 use serde::Serialize;
 
 use super::cycle::FaultSummary;
 use super::folder::LogFilePositions;
 use super::{ProgressCallback, ProgressEvent, RunPlan};
 use crate::system::{DetectionTimeout, System};
-use repeat::ApplicationRunner;
 
 /// The result of one repeat with a user's application. The field names are stable, because scripts
 /// read them.
@@ -97,7 +97,7 @@ async fn run_repeat(
         |what: &str| on_progress(ProgressEvent::Message { system: &id, repeat: number, what });
     let observed = ApplicationRunner::new(system, experiment, number, &logs, &say).run().await;
     plan.folder.save_application_history(&id, number, &observed.history)?;
-    let records = application::check(&observed.history);
+    let records = application_history::check(&observed.history);
     let verdict = if observed.failures.is_empty() { records.kind() } else { VerdictKind::Fail };
     if verdict != VerdictKind::Pass && system.servers().is_ok() {
         plan.folder.save_server_logs(number, system.as_ref(), &LogFilePositions::default())?;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use application::event::{Event, Expectations, History};
-use application::{FindingKind, Progress, Proxy, Recording};
+use application_history::event::{Event, Expectations, History};
+use application_history::{FindingKind, Progress, Proxy, Recording};
 use cluster::Role;
 use tokio::task::JoinSet;
 
@@ -137,7 +137,7 @@ impl<'a> ApplicationRunner<'a> {
         (self.on_progress)("stopping the application");
         application.stop().await;
         (self.on_progress)("reading back all records");
-        application::read_back(&system.bootstrap()?, &self.recording)
+        application_history::read_back(&system.bootstrap()?, &self.recording)
             .await
             .context("cannot read the records back")?;
         self.run_verify_command().await
