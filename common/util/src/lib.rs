@@ -4,4 +4,7 @@ pub mod atomic_file;
 pub mod locks;
 pub mod procinfo;
 pub mod text;
+mod usage;
 pub mod words;
+
+pub use usage::UsageError;

@@ -23,7 +23,7 @@ fn copy_of_broker_1(cluster: &Cluster, name: &str, changes: &[(&str, &str)]) -> 
     let text = own
         .iter()
         .chain(changes)
-        .fold(text, |text, (key, value)| cluster::set_in_text(&text, key, value));
+        .fold(text, |text, (key, value)| config::set_in_text(&text, key, value));
     let file = directory.with_extension("properties");
     fs::write(&file, text).unwrap();
     let id = cluster.status()["cluster_id"].take();

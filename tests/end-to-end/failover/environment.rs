@@ -51,7 +51,7 @@ fn properties(cluster: &Cluster, server: &str) -> PathBuf {
 
 fn configure(cluster: &Cluster, server: &str, key: &str, value: &str) {
     let path = properties(cluster, server);
-    let text = cluster::set_in_text(&fs::read_to_string(&path).unwrap(), key, value);
+    let text = config::set_in_text(&fs::read_to_string(&path).unwrap(), key, value);
     fs::write(path, text).unwrap();
 }
 

@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 use std::thread;
 
-use cluster::{KafkaCluster, KafkaOptions, KafkaRelease, ServerId};
+use health::ServerId;
+use local_cluster::{KafkaCluster, KafkaOptions, KafkaRelease};
 use serde_json::{Value, json};
 use tests::{
     Cluster, Ensemble, FULL_ENSEMBLE, KnownDifference, Mode, Program, Tree, differences,

@@ -4,12 +4,12 @@
 use std::net::TcpStream;
 use std::time::UNIX_EPOCH;
 
-use cluster::{KafkaCluster, KafkaOptions, KafkaRelease};
 use kafka::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
 use kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka::messages::produce::{PartitionProduceData, TopicProduceData};
 use kafka::messages::{DeleteRecordsRequest, ListOffsetsRequest, ProduceRequest};
 use kafka::{Chunks, ErrorCode};
+use local_cluster::{KafkaCluster, KafkaOptions, KafkaRelease};
 use records::{BatchBuilder, Codec, HEADER_BYTES, compress, crc32c};
 use tests::{Cluster, Mode, eventually, janus, with_cluster_in};
 

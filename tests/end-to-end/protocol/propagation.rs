@@ -4,7 +4,7 @@
 use std::fs;
 use std::time::Duration;
 
-use cluster::{LinkFaults, Network};
+use fault_injection::{LinkFaults, Network};
 use serde_json::{Value, json};
 use tests::{Cluster, with_any_cluster};
 

@@ -11,7 +11,7 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use cluster::FaultyDisk;
+use fault_injection::FaultyDisk;
 use kafka::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use records::{AbortFilter, RecordIter, batches};
 use tests::{BackgroundProcess, Cluster, eventually, report, with_cluster};

@@ -23,7 +23,7 @@ const WIDTHS: [u32; 2] = [1280, 360];
 
 /// The CPU time that processes have used since they started, in hundredths of a second.
 fn cpu_ticks(pids: &[u64]) -> u64 {
-    pids.iter().map(|pid| cluster::cpu_ticks(*pid as i32).unwrap()).sum()
+    pids.iter().map(|pid| local_cluster::cpu_ticks(*pid as i32).unwrap()).sum()
 }
 
 /// How much CPU time the brokers and controllers of an idle cluster use, in per cent of one core.

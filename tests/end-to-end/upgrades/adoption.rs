@@ -33,7 +33,7 @@ impl Node {
             node.controller
         );
         fs::write(node.path("kafka.properties"), properties).unwrap();
-        cluster::secure::write_private(&node.path("secret"), &"0123456789abcdef".repeat(2))
+        deployment::secure::write_private(&node.path("secret"), &"0123456789abcdef".repeat(2))
             .unwrap();
         node
     }

@@ -7,7 +7,8 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 
-use cluster::{KafkaCluster, KafkaOptions, KafkaRelease, ServerId};
+use health::ServerId;
+use local_cluster::{KafkaCluster, KafkaOptions, KafkaRelease};
 use serde_json::Value;
 use tests::{
     Browser, Cluster, Mode, Program, binaries, eventually, janus, kcat, report, with_cluster_in,

@@ -7,10 +7,10 @@ mod lower_level;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use cluster::LocalCluster;
 use grpc::client::connect;
 use grpc::{DescribeQuorumReply, TransferLeadershipRequest};
 use lab::load::Load;
+use local_cluster::LocalCluster;
 use metadata::features::LATEST;
 use tests::{Cluster, Mode, Program, binaries, eventually, report, with_cluster_of_release};
 use tokio::runtime::Runtime;

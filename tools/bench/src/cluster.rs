@@ -3,7 +3,7 @@
 use admin_client::Bootstrap;
 use anyhow::{Context, Result};
 use async_trait::async_trait;
-use cluster::Role;
+use health::Role;
 use tempfile::TempDir;
 
 /// One process of a cluster.

@@ -4,8 +4,9 @@
 use admin_client::Bootstrap;
 use anyhow::{Context, Result};
 use async_trait::async_trait;
-use cluster::secure::{SecurityFiles, admin_credentials};
-use cluster::{LocalCluster, Mode, Role, ServerId, StartResult, UpOptions, find_binaries};
+use deployment::secure::{SecurityFiles, admin_credentials};
+use health::{Mode, Role, ServerId};
+use local_cluster::{LocalCluster, StartResult, UpOptions, find_binaries};
 use tempfile::TempDir;
 
 use crate::cluster::{AdjustableCluster, Cluster, Server, temporary_directory};

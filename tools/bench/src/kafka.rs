@@ -5,7 +5,7 @@ use std::fs;
 use admin_client::Bootstrap;
 use anyhow::{Context, Result};
 use async_trait::async_trait;
-use cluster::{KafkaCluster, KafkaOptions, KafkaRelease};
+use local_cluster::{KafkaCluster, KafkaOptions, KafkaRelease};
 use tempfile::TempDir;
 
 use crate::cluster::{Cluster, Server, temporary_directory};
@@ -88,7 +88,7 @@ impl Cluster for Kafka {
 
     fn servers(&self) -> Result<Vec<Server>> {
         let cluster = self.cluster()?;
-        let server = |id: cluster::ServerId| {
+        let server = |id: health::ServerId| {
             Ok(Server { role: id.role, pid: cluster.running_process(id)?.pid })
         };
         cluster.servers().iter().map(|it| server(it.id)).collect()

@@ -4,7 +4,8 @@ use std::fmt;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
-use cluster::{Role, cpu_ticks};
+use health::Role;
+use local_cluster::cpu_ticks;
 use serde::Serialize;
 use util::procinfo;
 

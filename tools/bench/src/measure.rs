@@ -3,17 +3,15 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use health::Role;
 use tokio::time::sleep;
 
-use cluster::Role;
-
 use crate::cluster::{Cluster, Server};
-use crate::load::{self, Load, LoadResult};
+use crate::load::{Load, LoadResult};
 use crate::machine::{CpuMeter, memory_mb, tick_s};
-use crate::probe;
 use crate::scenario::{Compression, Metric, MetricValues, Scenario};
 use crate::workload::{Measurement, WorkloadSizes, load_of};
-use crate::{disks, floor, growth, hang, replay, transactional_ids};
+use crate::{disks, floor, growth, hang, load, probe, replay, transactional_ids};
 
 /// Measures one scenario. The cluster must be running, unless the scenario starts a new one.
 pub(crate) async fn measure(

@@ -6,9 +6,10 @@ use std::{fmt, slice};
 
 use admin_client::{Bootstrap, Client, NewTopic};
 use anyhow::{Context, Result, anyhow, bail};
-use cluster::{LocalCluster, Mode, Role, ServerId, UpOptions, find_binaries};
+use health::{Mode, Role, ServerId};
 use kafka::messages::metadata::{MetadataResponsePartition, MetadataResponseTopic};
 use lab::report::{max_or_zero, median};
+use local_cluster::{LocalCluster, UpOptions, find_binaries};
 use serde::Serialize;
 
 use crate::cluster::{Server, temporary_directory};

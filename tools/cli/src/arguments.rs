@@ -8,11 +8,11 @@ use std::time::Duration;
 use admin_client::{Bootstrap, Client, Credentials, WaitPolicy};
 use anyhow::{Context as _, Result};
 use clap::{Args, Parser, Subcommand};
-use cluster::{LocalCluster, find_binaries};
 use grpc::auth::Secret;
 use indicatif::ProgressBar;
+use local_cluster::{LocalCluster, find_binaries};
+use util::UsageError;
 
-use crate::Usage;
 use crate::commands::{
     acls, adopt, bench, brokers, can_stop, completions, config, console, consume, context, demo,
     deploy, features, format, groups, lab, metadata, mode, produce, quorum, quotas, roll, security,
@@ -255,7 +255,7 @@ impl GlobalOptions {
         let reason = format!(
             "this command only manages local clusters; remove {named} and select the cluster with --data"
         );
-        Err(Usage::new(reason).into())
+        Err(UsageError::new(reason).into())
     }
 
     fn data_directory(&self) -> PathBuf {
@@ -342,7 +342,7 @@ impl GlobalOptions {
         if self.credentials().uses_tokens() {
             let reason = "this command does not support OAUTHBEARER; use SCRAM, PLAIN or a client \
                           certificate";
-            return Err(Usage::new(reason).into());
+            return Err(UsageError::new(reason).into());
         }
         Ok(())
     }
@@ -350,7 +350,7 @@ impl GlobalOptions {
     fn load_command_config(&self, default: Option<PathBuf>) -> Result<()> {
         let Some(path) = self.command_config.clone().or(default) else { return Ok(()) };
         ::config::client_properties::warnings(&path).iter().for_each(|it| self.output().warn(it));
-        let loaded = Credentials::read(&path).map_err(|it| Usage::new(it.to_string()))?;
+        let loaded = Credentials::read(&path).map_err(|it| UsageError::new(it.to_string()))?;
         let loaded = self.credentials.get_or_init(|| loaded);
         if !loaded.ignored_keys.is_empty() {
             let (path, keys) = (path.display(), loaded.ignored_keys.join(", "));
@@ -460,12 +460,12 @@ fn environment_bootstrap() -> Option<String> {
 }
 
 /// Parses `key=value` of a flag.
-pub(crate) fn parse_key_value(text: &str) -> Result<(String, String), Usage> {
+pub(crate) fn parse_key_value(text: &str) -> Result<(String, String), UsageError> {
     match text.split_once('=') {
         Some((key, value)) if !key.trim().is_empty() => {
             Ok((key.trim().to_owned(), value.to_owned()))
         }
-        _ => Err(Usage::new("expected key=value")),
+        _ => Err(UsageError::new("expected key=value")),
     }
 }
 

@@ -5,9 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use serde::{Deserialize, Serialize};
-use util::text;
-
-use crate::Usage;
+use util::{UsageError, text};
 
 /// The connection settings of a cluster, saved under a name by `janus context add`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,14 +48,14 @@ impl Contexts {
 
     /// Replaces the file atomically.
     pub(crate) fn write(&self) -> Result<()> {
-        cluster::secure::write_private(&path(), &(serde_json::to_string_pretty(self)? + "\n"))
+        deployment::secure::write_private(&path(), &(serde_json::to_string_pretty(self)? + "\n"))
     }
 
     /// Looks up a context by name.
-    pub(crate) fn named(&self, name: &str) -> Result<&Context, Usage> {
+    pub(crate) fn named(&self, name: &str) -> Result<&Context, UsageError> {
         self.contexts.get(name).ok_or_else(|| {
             let known: Vec<&str> = self.contexts.keys().map(String::as_str).collect();
-            Usage::new(match &known[..] {
+            UsageError::new(match &known[..] {
                 [] => format!(
                     "unknown context '{name}'; create it with `janus context add {name} \
                      --bootstrap HOST:PORT`"

@@ -25,8 +25,8 @@ use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory, FromArgMatches};
-pub(crate) use cluster::Usage;
 use metadata::features::Build;
+use util::UsageError;
 
 use arguments::Arguments;
 
@@ -78,7 +78,7 @@ async fn run(build: Build) -> ExitCode {
         Err(error) => {
             output::print_stderr(&format!("error: {error:#}"));
             ExitCode::from(match error {
-                _ if error.is::<Usage>() => 2,
+                _ if error.is::<UsageError>() => 2,
                 _ if error.is::<Inconclusive>() => 3,
                 _ => 1,
             })

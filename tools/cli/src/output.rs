@@ -11,9 +11,8 @@ use clap::ValueEnum;
 use comfy_table::{Cell, Color, ContentArrangement, presets};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
+use util::UsageError;
 use util::text::{escape, escape_bytes, escape_json, escape_lines};
-
-use crate::Usage;
 
 /// The format of data on stdout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -195,7 +194,7 @@ pub(crate) fn can_prompt() -> bool {
 /// Prompts for confirmation. Fails without a terminal.
 pub(crate) fn confirm(question: &str) -> Result<()> {
     if !can_prompt() {
-        return Err(Usage::new(format!(
+        return Err(UsageError::new(format!(
             "{question} Cannot prompt without a terminal; add --yes to confirm"
         ))
         .into());

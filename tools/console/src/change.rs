@@ -10,9 +10,11 @@ use admin_client::{
 };
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
-use cluster::{LocalCluster, Mode, Network, Role, ServerId};
+use fault_injection::Network;
+use health::{Mode, Role, ServerId};
 use kafka::messages::ProduceRequest;
 use kafka::messages::produce::{PartitionProduceData, TopicProduceData};
+use local_cluster::LocalCluster;
 use records::{BatchBuilder, Record};
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -1,11 +1,11 @@
-//! Turns the health check's findings (`tools/local-cluster/src/health`) into the console's headlines, the
+//! Turns the health check's findings (`tools/health/src`) into the console's headlines, the
 //! most severe first.
 //!
 //! The console adds only the progress of a failover, which a single check cannot observe.
 
 use std::sync::Arc;
 
-use cluster::{BrokerState, Finding, Health, Status, Subject};
+use health::{BrokerState, Finding, Health, Status, Subject};
 use serde::Serialize;
 use util::words::{capitalize, count};
 

@@ -6,7 +6,8 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use cluster::{LocalCluster, Mode};
+use health::Mode;
+use local_cluster::LocalCluster;
 use serde_json::Value;
 use tokio::process::Command;
 use util::locks;

@@ -10,13 +10,14 @@ use std::time::{Duration, Instant};
 
 use admin_client::{Bootstrap, ClientError, DiskUsage, Isolation, LATEST};
 use anyhow::Result;
-use cluster::{LocalCluster, Probe, ServerId};
 use futures::future::join_all;
+use health::{Probe, ServerId};
 use kafka::ErrorCode;
 use kafka::events::EventsRequest;
 use kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka::messages::offset_fetch::OffsetFetchRequestGroup;
 use kafka::messages::{ListGroupsRequest, ListOffsetsRequest, MetadataRequest, OffsetFetchRequest};
+use local_cluster::LocalCluster;
 use serde_json::Value;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cluster::Status;
+use health::Status;
 use serde::Serialize;
 use serde_json::Value;
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use admin_client::DiskUsage;
-use cluster::{Health, Mode, Status};
+use health::{Health, Mode, Status};
 use serde::Serialize;
 use serde_json::Value;
 use util::words::{brokers, capitalize, count};

@@ -8,7 +8,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use cluster::FaultyDisk;
+use fault_injection::FaultyDisk;
 use rand::RngExt;
 use util::atomic_file;
 

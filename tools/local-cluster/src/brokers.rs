@@ -6,12 +6,14 @@ use std::fs;
 use admin_client::Client;
 use anyhow::{Context, Result, bail};
 use config::directory::ClusterId;
+use deployment::format::format_server;
+use health::{Role, ServerId};
 use util::text;
 
 use super::environment::Environment;
-use super::format::format_server;
-use super::state::{ClusterState, Role, Server, ServerId, endpoints, lock};
+use super::state::{ClusterState, Server, endpoints, lock};
 use super::{LocalCluster, ports, properties};
+use crate::paths::ServerPaths;
 
 /// The maximum number of brokers in a local cluster, as in `janus up`.
 const BROKERS_MAX: i32 = 90;
@@ -68,7 +70,7 @@ impl LocalCluster {
             ),
         };
         let path = server.id.properties_path(&self.data);
-        crate::secure::write_private(&path, &text)?;
+        deployment::secure::write_private(&path, &text)?;
         let cluster_id = ClusterId::parse(&state.cluster_id).map_err(anyhow::Error::msg)?;
         format_server(&Environment::of(state).load(&path)?, cluster_id).map(drop)
     }

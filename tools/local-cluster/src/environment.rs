@@ -9,8 +9,9 @@ use std::path::Path;
 
 use anyhow::Result;
 use config::{Settings, VariableKind};
+use deployment::keys::without_unit;
+use util::UsageError;
 
-use crate::Usage;
 use crate::state::ClusterState;
 
 /// The config keys that each flag of `janus up` sets, even if the flag has its default value.
@@ -63,7 +64,7 @@ impl Environment {
     /// The settings that a server reads from `file` and this environment.
     pub(crate) fn load(self, file: &Path) -> Result<Settings> {
         Settings::load(file, &[], self.kept.into_iter())
-            .map_err(|errors| Usage::new(errors.to_string()).into())
+            .map_err(|errors| UsageError::new(errors.to_string()).into())
     }
 }
 
@@ -85,14 +86,11 @@ fn overrides(key: &str, other: &str) -> bool {
         || config::parse_listener_key(key).is_some_and(|(_, it)| it.name == other)
 }
 
-pub(crate) fn without_unit(key: &str) -> &str {
-    [".ms", ".minutes", ".hours"].iter().find_map(|unit| key.strip_suffix(unit)).unwrap_or(key)
-}
-
 #[cfg(test)]
 mod tests {
+    use health::Mode;
+
     use super::*;
-    use crate::Mode;
 
     #[test]
     fn a_flag_overrides_every_variant_of_its_setting() {

@@ -10,13 +10,13 @@
 //! DIR/zookeeper-1/zoo.cfg, data/, server.log
 //! ```
 //!
-//! The building blocks are `state`, `process`, `ports` and `properties`. On top of them are `start`
-//! (create and start), `ready` (readiness checks), `stop` (signals, controlled shutdown), `restart`
-//! (rolling restart), `brokers` (add and remove), `target` (server selection), `zookeeper` (the
-//! local ensemble), `disk` (fault injection), `switch` (mode switch), and `view`, `status`,
-//! `health` and `updates` (monitoring). `apache_kafka` runs Apache Kafka in the same way, for
-//! comparison. [`LocalCluster`] is only a handle: all state is in the directory, so that several
-//! `janus` processes can act on one cluster.
+//! The building blocks are `state`, `paths`, `process`, `ports` and `properties`. On top of them are
+//! `start` (create and start), `ready` (readiness checks), `stop` (signals, controlled shutdown),
+//! `restart` (rolling restart), `brokers` (add and remove), `target` (server selection),
+//! `zookeeper` (the local ensemble), `links` (network faults), `switch` (mode switch) and
+//! `monitoring`. `apache_kafka` runs Apache Kafka in the same way, for comparison.
+//! [`LocalCluster`] is only a handle: all state is in the directory, so that several `janus`
+//! processes can act on one cluster.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -25,73 +25,40 @@ use std::time::Duration;
 
 use admin_client::{Bootstrap, Credentials};
 use anyhow::{Context, Result, bail};
+use deployment::secure;
+use fault_injection::{FaultyDisk, Network, WallClock, find_disk_faults};
+use health::ServerId;
 
 mod apache_kafka;
 mod brokers;
-mod controllers;
-pub mod deploy;
-mod disk;
 mod environment;
-mod features;
-pub mod format;
-mod health;
-mod java;
 mod links;
-mod network;
+mod monitoring;
+mod paths;
 mod ports;
-mod preload;
 mod process;
 mod properties;
 mod ready;
-mod rejected_store;
 mod restart;
-pub mod secure;
 mod start;
 mod state;
-mod status;
 mod stop;
 mod switch;
 mod tail;
 mod target;
-mod updates;
-mod view;
 mod zookeeper;
 
 pub use apache_kafka::{KafkaCluster, KafkaOptions, KafkaRelease};
-pub use config::set_in_text;
-pub use controllers::{QuorumResponses, describe_quorum, tool_credentials};
-pub use disk::{FaultyDisk, find_disk_faults};
-pub use features::{Features, ServerBuild};
-pub use health::{Finding, Health, Probe, Reachability, SkippedCheck, StopCheck, Subject};
-pub use network::{LinkFaults, Network};
+pub use paths::ServerPaths;
 pub use ports::BASE_MAX;
-pub use preload::WallClock;
 pub use process::{Process, ProcessState, cpu_ticks};
-pub use rejected_store::RejectedStore;
 pub use restart::wait_until_in_sync;
 pub use start::{StartResult, UpOptions};
-pub use state::{ClusterState, Mode, Role, Server, ServerId};
-pub use status::{
-    ActiveController, BrokerState, BrokerStatus, ControllerRole, ControllerStatus, QuorumStatus,
-    Status, ZooKeeperServerStatus, ZooKeeperStatus,
-};
+pub use state::{ClusterState, Server};
 pub use stop::StopResult;
 pub use switch::{OutdatedLine, SwitchOutcome};
 pub use target::{ServerSelector, Target};
-pub use updates::{MetadataStream, ReceivedMetadata};
-pub use view::{ControllerView, QuorumView};
 pub use zookeeper::can_start_zookeeper;
-
-/// A usage or configuration error, which the caller must correct.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct Usage(String);
-
-impl Usage {
-    pub fn new(reason: impl Into<String>) -> Self {
-        Self(reason.into())
-    }
-}
 
 /// The polling interval for conditions that raise no event, such as another process becoming ready.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);

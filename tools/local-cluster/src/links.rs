@@ -3,14 +3,27 @@
 
 use std::fs;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
-use util::text;
+use config::set_in_text;
+use fault_injection::preload::ROUTES;
+use fault_injection::{ConnectRetries, Network};
+use health::{Role, ServerId};
+use util::{UsageError, text};
 
-use super::network::Network;
-use super::state::{ClusterState, Role, Server, ServerId};
-use super::{LocalCluster, Usage, set_in_text};
+use super::LocalCluster;
+use super::state::{ClusterState, Server, zookeeper_ports};
+use crate::paths::ServerPaths;
+
+/// How a fault injection proxy retries connecting to a ZooKeeper quorum port, which the leader
+/// opens only after its election. The values match a ZooKeeper follower's own retries. Without
+/// retries, the follower would see a closed connection and start another election, while the leader
+/// would wait `initLimit` ticks for that follower.
+const QUORUM_PORT_RETRIES: ConnectRetries =
+    ConnectRetries { count: 4, backoff: Duration::from_millis(100) };
 
 impl LocalCluster {
     /// Enables network fault injection. Servers started afterwards reach each other through proxies
@@ -27,8 +40,9 @@ impl LocalCluster {
     /// Partitions a server from all other servers. Clients still reach it.
     pub fn isolate(&self, server: ServerId) -> Result<()> {
         let network = self.network();
-        let network = network
-            .ok_or_else(|| Usage::new("network fault injection is not enabled for this cluster"))?;
+        let network = network.ok_or_else(|| {
+            UsageError::new("network fault injection is not enabled for this cluster")
+        })?;
         network.isolate(&server);
         Ok(())
     }
@@ -39,7 +53,7 @@ impl LocalCluster {
         let Some(network) = self.network() else { return Ok(()) };
         if self.preload.is_some() {
             let ensemble = Vec::from_iter(state.of_role(Role::ZooKeeper));
-            crate::preload::write_routes(network, &ensemble, &self.data).await?;
+            write_routes(network, &ensemble, &self.data).await?;
         }
         for from in state.servers.iter().filter(|server| server.id.role != Role::ZooKeeper) {
             let (mut peers, mut controllers, mut ensemble) = (Vec::new(), Vec::new(), Vec::new());
@@ -76,11 +90,43 @@ fn address(server: &Server) -> SocketAddr {
     ([127, 0, 0, 1], server.replication_port.unwrap_or(server.port)).into()
 }
 
+fn connect_retries(server: &Server, port: u16) -> ConnectRetries {
+    match (server.id.role == Role::ZooKeeper).then(|| zookeeper_ports(server.port)) {
+        Some([_, quorum_port, _]) if port == quorum_port => QUORUM_PORT_RETRIES,
+        _ => ConnectRetries::default(),
+    }
+}
+
+/// Configures the servers to connect to each other through the fault injection proxies of
+/// `network`. Takes effect at each server's next start.
+pub(crate) async fn write_routes(
+    network: &Network<ServerId>,
+    servers: &[&Server],
+    data: &Path,
+) -> Result<()> {
+    for from in servers {
+        let mut routes = String::new();
+        for to in servers.iter().filter(|to| to.id != from.id) {
+            for port in to.ports() {
+                let (address, retries) = (([127, 0, 0, 1], port).into(), connect_retries(to, port));
+                let proxy =
+                    network.start_proxy_with_retries(&from.id, &to.id, address, retries).await;
+                let proxy = proxy.with_context(|| format!("cannot start a proxy for {}", to.id))?;
+                routes += &format!("{port} {proxy}\n");
+            }
+        }
+        let path = from.id.directory(data).join(ROUTES);
+        fs::write(&path, routes).with_context(|| format!("cannot write {}", path.display()))?;
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
+    use health::Mode;
+
     use super::*;
     use crate::properties::{render, server_properties};
-    use crate::state::Mode;
 
     /// Checks that no server's config gives it a peer's real address, with which it could bypass
     /// the proxies and an injected network partition.

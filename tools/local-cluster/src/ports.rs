@@ -9,7 +9,9 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener};
 
-use super::state::{Server, ServerId};
+use health::ServerId;
+
+use super::state::Server;
 
 /// The step between the base ports that are tried when one of a cluster's ports is taken. The
 /// search ends below the kernel's ephemeral port range.

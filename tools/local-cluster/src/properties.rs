@@ -2,10 +2,13 @@
 
 use std::path::Path;
 
-use config::{Scope, Support, property_line, set_in_text};
+use config::{Support, property_line, set_in_text};
+use deployment::keys::{applies, needs_security_key};
+use health::Role;
 
 use super::environment::Environment;
-use super::state::{ClusterState, Role, Server, endpoints};
+use super::state::{ClusterState, Server, endpoints};
+use crate::paths::ServerPaths;
 
 /// The file with the servers' shared secret, in the cluster's directory.
 pub(super) const SECRET_FILE: &str = "secret";
@@ -38,7 +41,7 @@ pub(super) fn server_properties(
         Role::Controller => {
             let (key, value) = mode_setting(cluster);
             if cluster.security.is_some() && cluster.of_role(Role::ZooKeeper).next().is_some() {
-                set(crate::secure::DEDICATED_ENSEMBLE, cluster.own_zookeeper_connect());
+                set(deployment::secure::DEDICATED_ENSEMBLE, cluster.own_zookeeper_connect());
             }
             set(key, value);
         }
@@ -91,31 +94,6 @@ fn defaults(brokers: usize) -> Vec<(&'static str, String)> {
     ]
 }
 
-/// Whether the key applies to servers of this role. False for an unknown key.
-pub(super) fn applies(key: &str, role: Role) -> bool {
-    let is_shared = |listener: &str| {
-        ["CONTROLLER", config::METRICS_LISTENER].iter().any(|it| it.eq_ignore_ascii_case(listener))
-    };
-    if config::parse_listener_key(key).is_some_and(|(listener, _)| !is_shared(listener)) {
-        return role == Role::Broker;
-    }
-    if config::providers::is_provider_key(key) {
-        return role != Role::ZooKeeper;
-    }
-    config::known_key(key).is_some_and(|key| match key.scope {
-        Scope::Both => role != Role::ZooKeeper,
-        Scope::Broker => role == Role::Broker,
-        Scope::Controller => role == Role::Controller,
-        Scope::Topic | Scope::Group | Scope::ClientMetrics => false,
-    })
-}
-
-/// Whether a generated security setting belongs in this role's file. Brokers omit
-/// `ssl.client.auth`: their listeners use SASL, and only controllers ask for client certificates.
-pub(super) fn needs_security_key(key: &str, role: Role) -> bool {
-    applies(key, role) && !(key == "ssl.client.auth" && role == Role::Broker)
-}
-
 /// Validates the `--set` overrides by loading them with the server's properties file, as the server
 /// will at startup.
 pub(super) fn check_overrides(
@@ -123,7 +101,7 @@ pub(super) fn check_overrides(
     cluster: &ClusterState,
     data: &Path,
     set: &[(String, String)],
-) -> Result<(), crate::Usage> {
+) -> Result<(), util::UsageError> {
     let role = match server.id.role {
         Role::Broker => config::Role::Broker,
         Role::Controller => config::Role::Controller,
@@ -140,7 +118,7 @@ pub(super) fn check_overrides(
     let mut errors = loaded.err().into_iter().flat_map(|it| it.errors);
     match errors.find(|it| matches!(it.origin, config::Origin::Override(_))) {
         Some(error) => {
-            Err(crate::Usage::new(format!("--set: {}; {}", error.reason, error.suggestion)))
+            Err(util::UsageError::new(format!("--set: {}; {}", error.reason, error.suggestion)))
         }
         None => Ok(()),
     }
@@ -208,9 +186,10 @@ pub(super) fn set(properties: &mut Properties, key: &str, value: &str) {
 
 #[cfg(test)]
 mod tests {
+    use deployment::secure::SecurityFiles;
+    use health::{Mode, ServerId};
+
     use super::*;
-    use crate::secure::SecurityFiles;
-    use crate::state::{Mode, ServerId};
 
     fn cluster(brokers: i32) -> ClusterState {
         let server = |id, port, replication_port| Server {

@@ -6,15 +6,15 @@ use std::time::{Duration, Instant};
 use admin_client::{Bootstrap, Client, ClientError, Connection};
 use anyhow::{Context, Result, anyhow, bail};
 use grpc::auth::Credentials;
+use health::view::{QuorumView, View, describe_cluster};
+use health::{QuorumResponses, Role, ServerId, add_voter_command, describe_quorum};
 use kafka::ErrorCode;
 use kafka::messages::create_topics::CreatableTopic;
 use kafka::messages::{CreateTopicsRequest, MetadataRequest};
 
-use super::controllers::{QuorumResponses, describe_quorum};
-use super::health::add_voter_command;
-use super::state::{ClusterState, Role, ServerId};
-use super::view::{QuorumView, View, describe_cluster};
+use super::state::ClusterState;
 use super::{LocalCluster, POLL_INTERVAL, zookeeper};
+use crate::paths::ServerPaths;
 
 /// How long servers may take to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -109,7 +109,7 @@ impl LocalCluster {
                     if rejected_since.get_or_insert_with(Instant::now).elapsed()
                         >= REJECTION_TIMEOUT
                     {
-                        let file = self.data.join(super::secure::CLIENT_PROPERTIES);
+                        let file = self.data.join(deployment::secure::CLIENT_PROPERTIES);
                         bail!("{error}, which defaults to {}", file.display());
                     }
                 }
@@ -240,7 +240,7 @@ impl ReadinessProbe {
                 let answer = match id.role {
                     Role::Broker => probe.check_broker(&endpoint, connection).await,
                     Role::Controller => probe.check_controller(&endpoint).await,
-                    Role::ZooKeeper => match zookeeper::ensemble_role(&endpoint).await {
+                    Role::ZooKeeper => match health::ensemble_role(&endpoint).await {
                         Some(_) => Readiness::Serves,
                         None => Readiness::NotYet(None),
                     },

@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 
 use admin_client::{Bootstrap, CatchUpTracker, Client, WaitPolicy};
 use anyhow::{Result, bail};
+use health::view::{PartitionView, View};
+use health::{Role, ServerId};
 
 use super::environment::Environment;
-use super::state::{ClusterState, Role, ServerId};
-use super::view::{PartitionView, View};
+use super::state::ClusterState;
 use super::{LocalCluster, POLL_INTERVAL, zookeeper};
+use crate::paths::ServerPaths;
 
 impl LocalCluster {
     /// Restarts a server gracefully and waits until it is ready. Returns false if the shutdown

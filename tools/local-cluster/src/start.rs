@@ -5,24 +5,26 @@ use std::fs;
 use anyhow::{Context, Result, bail};
 use config::address::ConnectString;
 use config::directory::ClusterId;
+use deployment::format::{format_server, random_cluster_id};
+use deployment::keys::{applies, without_unit};
+use deployment::secure::{self, SecurityFiles, write_private};
+use health::{Mode, Role, ServerId};
 use metadata::features::Levels;
-use util::text;
 use util::words::plural;
+use util::{UsageError, text};
 
 use super::brokers::base_port;
-use super::environment::{Environment, without_unit};
+use super::environment::Environment;
 use super::ports::{PortReservations, ServerCounts};
 use super::process::Process;
-use super::properties::{SECRET_FILE, applies};
+use super::properties::SECRET_FILE;
 use super::ready::ServerExited;
-use super::secure::{SecurityFiles, write_private};
-use super::state::{ClusterState, Mode, Role, ServerId, lock};
+use super::state::{ClusterState, lock};
 use super::{
-    BROKER_BINARY, CONTROLLER_BINARY, LocalCluster, ports, properties, remove_directory, secure,
-    tail, zookeeper,
+    BROKER_BINARY, CONTROLLER_BINARY, LocalCluster, ports, properties, remove_directory, tail,
+    zookeeper,
 };
-use crate::Usage;
-use crate::format::{format_server, random_cluster_id};
+use crate::paths::ServerPaths;
 
 /// The options of `janus up`. `None` keeps an existing cluster's value, or uses the default for a
 /// new cluster.
@@ -150,7 +152,7 @@ impl LocalCluster {
         if mode == Mode::Raft && (options.zookeeper.is_some() || options.zookeepers.is_some()) {
             let reason = "--zookeeper and --zookeepers need --mode zookeeper; a cluster in raft \
                           mode has no ensemble";
-            return Err(Usage::new(reason).into());
+            return Err(UsageError::new(reason).into());
         }
         let own_ensemble = mode == Mode::ZooKeeper && options.zookeeper.is_none();
         let sizes = ServerCounts {
@@ -235,7 +237,7 @@ impl LocalCluster {
     ) -> Result<(ClusterState, StartResult)> {
         let data = self.data.display();
         if let Some(mode) = options.mode.filter(|mode| *mode != state.mode) {
-            return Err(Usage::new(format!(
+            return Err(UsageError::new(format!(
                 "the cluster in {data} runs in {} mode, not {mode}; choose another --data, or \
                  switch it with `janus mode switch --to {mode}`",
                 state.mode
@@ -245,7 +247,7 @@ impl LocalCluster {
         let connect = state.zookeeper_connect();
         if let Some(wanted) = options.zookeeper.as_ref().filter(|it| connect.as_ref() != Some(it)) {
             let has = connect.map_or("no ensemble".into(), |connect| format!("ensemble {connect}"));
-            return Err(Usage::new(format!(
+            return Err(UsageError::new(format!(
                 "the cluster in {data} has {has}, not {wanted}; omit --zookeeper, or choose \
                  another --data"
             ))
@@ -261,7 +263,7 @@ impl LocalCluster {
             if let Some(wanted) = wanted.filter(|wanted| *wanted != has) {
                 let more =
                     if role == Role::Broker { " (`janus brokers add` adds one)" } else { "" };
-                return Err(Usage::new(format!(
+                return Err(UsageError::new(format!(
                     "the cluster in {data} has {}, not {wanted}{more}; omit --{role}s, or choose \
                      another --data",
                     plural(has, &role.to_string())
@@ -271,7 +273,7 @@ impl LocalCluster {
         }
         let (wanted, has) = (options.port.filter(|port| *port != 0), base_port(&state));
         if let Some((wanted, has)) = wanted.zip(has).filter(|(wanted, has)| wanted != has) {
-            return Err(Usage::new(format!(
+            return Err(UsageError::new(format!(
                 "the cluster in {data} uses ports starting at {has}, not {wanted}; omit \
                  --port, or choose another --data"
             ))
@@ -339,7 +341,7 @@ impl LocalCluster {
                 (java, arguments, "set JAVA_HOME to a working Java installation")
             }
         };
-        let variables = crate::preload::variables(
+        let variables = fault_injection::preload::variables(
             &id.directory(&self.data),
             self.preload.as_deref(),
             self.disk_faults.as_deref(),

@@ -5,61 +5,21 @@
 //! then reads, modifies and writes the file.
 
 use std::collections::BTreeSet;
-use std::fs::{File, TryLockError};
-use std::path::{Path, PathBuf};
-use std::{fmt, fs};
+use std::fs::{self, File, TryLockError};
+use std::path::Path;
 
 use anyhow::{Context, Result, bail};
+use deployment::secure::SecurityFiles;
+use health::{Mode, Role, ServerId};
 use serde::{Deserialize, Serialize};
 use util::atomic_file;
 
 use super::POLL_INTERVAL;
 use super::process::Process;
-use super::secure::SecurityFiles;
 
 const FORMAT: u32 = 1;
 const FILE: &str = "cluster.json";
 const LOCK: &str = "cluster.lock";
-
-/// Where a cluster stores its metadata: in ZooKeeper or in the controllers' raft quorum.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
-#[serde(rename_all = "lowercase")]
-pub enum Mode {
-    /// Store metadata in the controllers' built-in Raft quorum.
-    Raft,
-    /// Store metadata in an external ZooKeeper ensemble.
-    #[value(name = "zookeeper")]
-    ZooKeeper,
-}
-
-impl Mode {
-    /// Returns ZooKeeper mode for raft mode, and vice versa.
-    pub fn other(self) -> Self {
-        match self {
-            Self::Raft => Self::ZooKeeper,
-            Self::ZooKeeper => Self::Raft,
-        }
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Role {
-    /// A ZooKeeper server, which stores the metadata of a cluster in ZooKeeper mode.
-    ZooKeeper,
-    /// A controller. The active one manages the cluster metadata.
-    Controller,
-    /// Serves clients.
-    Broker,
-}
-
-/// Identifies one server of a cluster by role and ID, displayed as `broker 1`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct ServerId {
-    pub role: Role,
-    /// The server's `node.id`, or `myid` for a ZooKeeper server.
-    pub id: i32,
-}
 
 /// One server: where it listens and which process it is.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -241,69 +201,6 @@ impl Server {
     /// Whether the server's process is running or paused.
     pub fn is_alive(&self) -> bool {
         self.process.as_ref().is_some_and(Process::is_alive)
-    }
-}
-
-impl ServerId {
-    pub fn broker(id: i32) -> Self {
-        Self { role: Role::Broker, id }
-    }
-
-    pub fn controller(id: i32) -> Self {
-        Self { role: Role::Controller, id }
-    }
-
-    pub fn zookeeper(id: i32) -> Self {
-        Self { role: Role::ZooKeeper, id }
-    }
-
-    /// The server's directory inside the cluster's directory.
-    pub fn directory(self, data: &Path) -> PathBuf {
-        data.join(format!("{}-{}", self.role, self.id))
-    }
-
-    pub fn properties_path(self, data: &Path) -> PathBuf {
-        self.directory(data).join(match self.role {
-            Role::ZooKeeper => "zoo.cfg",
-            Role::Controller | Role::Broker => "server.properties",
-        })
-    }
-
-    /// Reads `key` from the `meta.properties` in the server's data directory.
-    pub(super) fn meta_property(self, data: &Path, key: &str) -> Option<String> {
-        let text = fs::read_to_string(self.directory(data).join("data/meta.properties")).ok()?;
-        let value = text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
-        value.map(|it| it.trim().to_owned())
-    }
-
-    /// The file that receives the server's stdout and stderr.
-    pub fn log_path(self, data: &Path) -> PathBuf {
-        self.directory(data).join("server.log")
-    }
-}
-
-impl fmt::Display for Mode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Raft => "raft",
-            Self::ZooKeeper => "zookeeper",
-        })
-    }
-}
-
-impl fmt::Display for Role {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::ZooKeeper => "zookeeper",
-            Self::Controller => "controller",
-            Self::Broker => "broker",
-        })
-    }
-}
-
-impl fmt::Display for ServerId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.role, self.id)
     }
 }
 

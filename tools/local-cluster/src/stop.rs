@@ -5,12 +5,15 @@ use std::time::Duration;
 
 use admin_client::{Bootstrap, Client, check};
 use anyhow::{Context, Result, bail};
+use deployment::secure;
+use health::{Role, ServerId};
 
 use super::process::{Process, Signal};
 use super::properties::SECRET_FILE;
-use super::state::{ClusterState, Role, ServerId, lock};
+use super::state::{ClusterState, lock};
 use super::target::{ServerSelector, Target};
-use super::{LocalCluster, remove_directory, secure, zookeeper};
+use super::{LocalCluster, remove_directory, zookeeper};
+use crate::paths::ServerPaths;
 
 /// How long a graceful shutdown may take before the server is killed.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);

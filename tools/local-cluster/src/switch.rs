@@ -7,6 +7,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use health::{Mode, Role, ServerId};
 use metadata::Store;
 use metadata::switch::{FIRST_GENERATION, StoreHint};
 use serde::Serialize;
@@ -14,8 +15,9 @@ use serde_json::Value;
 use tokio::process::Command;
 use util::text;
 
-use super::state::{ClusterState, Mode, Role, Server, ServerId, lock};
+use super::state::{ClusterState, Server, lock};
 use super::{LocalCluster, find_binaries, ports, properties, zookeeper};
+use crate::paths::ServerPaths;
 
 /// The number of ZooKeeper servers to create for a switch to ZooKeeper mode, the same as for a new
 /// cluster.

@@ -4,15 +4,14 @@ use std::fmt::Write;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use deployment::java::{LOGGING, Search, ZooKeeperInstallation};
+use deployment::secure::ZOOKEEPER_JAAS;
+use health::{EnsembleRole, Role, ServerId, ensemble_role};
 
-use super::java::{LOGGING, Search, ZooKeeperInstallation};
-use super::secure::ZOOKEEPER_JAAS;
-use super::state::{ClusterState, Role, Server, ServerId, zookeeper_ports};
+use super::state::{ClusterState, Server, zookeeper_ports};
+use crate::paths::ServerPaths;
 
 /// The JVM flags of a local ZooKeeper server. Serial GC, a small initial heap and C1-only
 /// compilation let it start in a second or two. The maximum heap is the one that ZooKeeper's own
@@ -33,15 +32,6 @@ const INSTALLATION: &str = "installation";
 /// ZooKeeper's `tickTime`. The minimum session timeout is two ticks, so failures can be detected
 /// after a second.
 const TICK_MS: u32 = 500;
-/// The request timeout. A paused server never responds.
-const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// The role that a ZooKeeper server reports.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum EnsembleRole {
-    Leader,
-    Follower,
-}
 
 /// Whether this machine has Java and ZooKeeper.
 pub fn can_start_zookeeper() -> bool {
@@ -149,32 +139,10 @@ pub(super) async fn leader(state: &ClusterState) -> Result<ServerId> {
     Ok(leader.0)
 }
 
-/// Returns `None` if the server is not in a quorum or does not respond.
-pub(super) async fn ensemble_role(endpoint: &str) -> Option<EnsembleRole> {
-    let answer =
-        tokio::time::timeout(RESPONSE_TIMEOUT, four_letters(endpoint, "srvr")).await.ok()?;
-    parse_role(&answer.ok()?)
-}
-
-pub(super) async fn four_letters(endpoint: &str, word: &str) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect(endpoint).await?;
-    stream.write_all(word.as_bytes()).await?;
-    let mut answer = String::new();
-    stream.take(64 << 10).read_to_string(&mut answer).await?;
-    Ok(answer)
-}
-
-pub(super) fn parse_role(answer: &str) -> Option<EnsembleRole> {
-    match answer.lines().find_map(|line| line.strip_prefix("Mode: "))? {
-        "leader" | "standalone" => Some(EnsembleRole::Leader),
-        "follower" | "observer" => Some(EnsembleRole::Follower),
-        _ => None,
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::super::state::Mode;
+    use health::Mode;
+
     use super::*;
 
     #[test]
@@ -193,15 +161,5 @@ mod tests {
         let peers = "server.1=127.0.0.1:9402:9412\nserver.2=127.0.0.1:9403:9413\n";
         assert!(text.ends_with(peers), "{text}");
         assert_eq!(state.zookeeper_connect().unwrap(), "127.0.0.1:9392,127.0.0.1:9393");
-    }
-
-    #[test]
-    fn a_server_reports_its_role_once_it_has_one() {
-        assert_eq!(
-            parse_role("Zookeeper version: 3.8\nMode: leader\n"),
-            Some(EnsembleRole::Leader)
-        );
-        assert_eq!(parse_role("Mode: follower\nNode count: 5\n"), Some(EnsembleRole::Follower));
-        assert_eq!(parse_role("This ZooKeeper instance is not currently serving requests"), None);
     }
 }

@@ -6,7 +6,8 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use cluster::{KafkaCluster, KafkaOptions, KafkaRelease, ServerId};
+use health::ServerId;
+use local_cluster::{KafkaCluster, KafkaOptions, KafkaRelease};
 use serde_json::Value;
 use tests::{
     BackgroundProcess, Cluster, Ensemble, Mode, Program, binaries, eventually, janus, with_cluster,

@@ -11,8 +11,8 @@ use security::{
     Permission, Principal, ResourcePattern, ResourceType, WILDCARD,
 };
 use serde_json::{Value, json};
+use util::UsageError;
 
-use crate::Usage;
 use crate::arguments::GlobalOptions;
 use crate::output::{Table, confirm};
 
@@ -171,15 +171,15 @@ impl Selection {
     }
 
     /// The ACLs to add. Fails if an ACL could never have an effect.
-    fn bindings(&self) -> Result<Vec<AclBinding>, Usage> {
+    fn bindings(&self) -> Result<Vec<AclBinding>, UsageError> {
         if let Some(user) = self.user.iter().find(|it| it.is_empty() || it.starts_with("User:")) {
-            return Err(Usage::new(format!(
+            return Err(UsageError::new(format!(
                 "--user {user:?}: expected a name without a type; or use --principal"
             )));
         }
         for principal in self.principals() {
             if let Some(mistake) = principal.likely_typo() {
-                return Err(Usage::new(format!(
+                return Err(UsageError::new(format!(
                     "{:?}: {mistake}; repeat --user NAME for each user",
                     principal.as_str()
                 )));
@@ -193,7 +193,7 @@ impl Selection {
                 || operations.iter().any(|it| *it != Operation::All && !valid.contains(it))
             {
                 let valid: Vec<&str> = valid.iter().map(|it| it.name()).collect();
-                return Err(Usage::new(format!(
+                return Err(UsageError::new(format!(
                     "the --operation for a {kind} must be {} or All",
                     valid.join(", ")
                 )));
@@ -202,13 +202,13 @@ impl Selection {
                 && pattern.name.contains('*')
                 && (self.prefixed || &*pattern.name != WILDCARD)
             {
-                return Err(Usage::new(
+                return Err(UsageError::new(
                     "* is a wildcard only as a whole name; for a prefix, leave it out and use --prefixed",
                 ));
             }
             let is_legal = |it: char| it.is_ascii_alphanumeric() || "._-*".contains(it);
             if kind == ResourceType::Topic && !pattern.name.chars().all(is_legal) {
-                return Err(Usage::new(format!(
+                return Err(UsageError::new(format!(
                     "no topic name can match {:?}; repeat --topic for each topic",
                     &*pattern.name
                 )));
@@ -224,7 +224,7 @@ impl Selection {
         }
         acls.iter()
             .try_for_each(AclBinding::validate)
-            .map_err(|error| Usage::new(error.to_string()))?;
+            .map_err(|error| UsageError::new(error.to_string()))?;
         Ok(acls.into_iter().collect())
     }
 
@@ -271,14 +271,14 @@ impl Selection {
 
 /// Parses an ACL host into Kafka's form, with IPv6 addresses unabbreviated, because Kafka compares
 /// hosts as text.
-fn parse_host(text: &str) -> Result<String, Usage> {
+fn parse_host(text: &str) -> Result<String, UsageError> {
     match text.parse::<IpAddr>().map(|it| it.to_canonical()) {
         Ok(IpAddr::V4(address)) => Ok(address.to_string()),
         Ok(IpAddr::V6(address)) => Ok(address.segments().map(|it| format!("{it:x}")).join(":")),
         Err(_) if text == WILDCARD => Ok(text.to_owned()),
-        Err(_) => {
-            Err(Usage::new("expected an IP address or *; ACLs do not match host names or subnets"))
-        }
+        Err(_) => Err(UsageError::new(
+            "expected an IP address or *; ACLs do not match host names or subnets",
+        )),
     }
 }
 

@@ -6,14 +6,15 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, anyhow};
 use bench::{Cluster, Janus, Kafka, Options, ScaleReport, Scenario, Targets, Verdict};
 use clap::{Args, Subcommand, ValueEnum};
+use health::Mode;
+use local_cluster::{KafkaOptions, KafkaRelease};
 use serde_json::json;
+use util::UsageError;
 
-use crate::Usage;
 use crate::arguments::{GlobalOptions, parse_key_value};
 use crate::commands::temporary_security::TemporarySecurity;
 use crate::commands::up::{Interrupts, check_setting};
 use crate::output::{Format, Table, print};
-use cluster::{KafkaOptions, KafkaRelease, Mode};
 
 const TURNS_DEFAULT: u32 = 3;
 const WARM_UP_DEFAULT_S: u64 = 300;
@@ -227,14 +228,14 @@ impl Run {
             if named.is_empty() {
                 let all = Scenario::ALL.map(|it| it.to_string()).join(", ");
                 let reason = format!("unknown scenario '{name}'; available scenarios: {all}");
-                return Err(Usage::new(reason).into());
+                return Err(UsageError::new(reason).into());
             }
             scenarios.extend(named);
         }
         let is_unsupported =
             |it: &Scenario| self.security.secure && matches!(it, Scenario::Replay(_));
         if let Some(scenario) = scenarios.iter().find(|it| is_unsupported(it)) {
-            return Err(Usage::new(format!(
+            return Err(UsageError::new(format!(
                 "{scenario} has only a plaintext client; omit --secure"
             ))
             .into());
@@ -280,7 +281,7 @@ impl Run {
                 options.home = home.clone();
             }
             let kafka = Kafka::new(options).map_err(|error| {
-                Usage::new(format!(
+                UsageError::new(format!(
                     "{error}; or specify the installation directory with --kafka-home"
                 ))
             })?;
@@ -288,7 +289,7 @@ impl Run {
         };
         let janus = |mode| -> Result<Option<Box<dyn Cluster>>> {
             if mode == self.mode {
-                return Err(Usage::new(format!(
+                return Err(UsageError::new(format!(
                     "--mode and --peer must differ, but both are {mode}"
                 ))
                 .into());

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
-use cluster::{BrokerState, ServerId};
+use health::{BrokerState, ServerId};
 use indicatif::HumanBytes;
 use serde_json::json;
 use util::words::{self, plural};

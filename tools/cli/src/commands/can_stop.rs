@@ -3,7 +3,7 @@
 use admin_client::WaitPolicy;
 use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
-use cluster::{Probe, Role, ServerId, StopCheck};
+use health::{Probe, Role, ServerId, StopCheck};
 use indicatif::ProgressBar;
 use serde_json::json;
 

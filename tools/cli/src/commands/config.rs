@@ -7,8 +7,8 @@ use config::{Key, Scope, Support as KeyUsage, UpdateMode};
 use kafka::messages::describe_configs::DescribeConfigsResourceResult;
 use serde::Serialize;
 use serde_json::json;
+use util::UsageError;
 
-use crate::Usage;
 use crate::arguments::{GlobalOptions, parse_key_value};
 use crate::output::{Format, Table, print};
 
@@ -115,7 +115,7 @@ impl Entity {
                     let reason = format!(
                         "invalid broker '{id}'; specify a node ID, or 'default' for all brokers"
                     );
-                    Err(Usage::new(reason).into())
+                    Err(UsageError::new(reason).into())
                 }
             },
         }
@@ -248,7 +248,7 @@ impl Explain {
                 Some(nearest) => format!("did you mean {nearest}?"),
                 None => "run `janus config explain` to list all keys".to_owned(),
             };
-            return Err(Usage::new(format!("unknown key '{name}'; {hint}")).into());
+            return Err(UsageError::new(format!("unknown key '{name}'; {hint}")).into());
         }
         match output.format {
             Format::Json => Ok(output.show(&found, Table::default)?),
@@ -328,6 +328,6 @@ mod tests {
         let entity = |name: &str| Entity { kind: EntityKind::Broker, name: name.into() };
         assert_eq!(entity("3").resource().unwrap(), Resource::broker(3));
         assert_eq!(entity("default").resource().unwrap(), Resource::broker_default());
-        assert!(entity("three").resource().unwrap_err().is::<Usage>());
+        assert!(entity("three").resource().unwrap_err().is::<UsageError>());
     }
 }

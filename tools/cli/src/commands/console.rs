@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use cluster::LocalCluster;
 use console::{ClusterMonitor, ConsoleListener, Screen, View};
+use local_cluster::LocalCluster;
 use serde_json::json;
 use tempfile::NamedTempFile;
 
@@ -174,11 +174,11 @@ async fn show(observer: &ClusterMonitor, output: &Output) -> Result<()> {
 /// Whether `janus top` has enough data to print a snapshot. The health check must have finished.
 /// Throughput rates are also required, unless the cluster is failing or a broker is unresponsive.
 fn is_ready_to_print(view: &View) -> bool {
-    let is_known = |status: &cluster::Status| {
-        let hangs = status.brokers.iter().any(|it| it.contact == cluster::Reachability::Silent);
+    let is_known = |status: &health::Status| {
+        let hangs = status.brokers.iter().any(|it| it.contact == health::Reachability::Silent);
         let has_layout = view.cluster_id.is_some() || status.topics.is_none();
         view.rates.at_ms.len() >= RATES_MIN
-            || (has_layout && (hangs || status.health == cluster::Health::Failing))
+            || (has_layout && (hangs || status.health == health::Health::Failing))
     };
     view.is_checked && (view.silent || view.status.as_deref().is_none_or(is_known))
 }

@@ -20,13 +20,14 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{BorrowedMessage, Headers, Message};
 use rdkafka::{Offset, TopicPartitionList};
 use serde_json::{Map, Value, json};
+use util::UsageError;
 use util::words::plural;
 
 use crate::arguments::GlobalOptions;
 use crate::commands::up::Interrupts;
+use crate::escapes;
 use crate::librdkafka::OAuthContext;
 use crate::output::{Format, Output};
-use crate::{Usage, escapes};
 
 /// The retry backoff for a partition without a leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -181,9 +182,10 @@ impl Consume {
                 return Ok(ranges.into_iter().map(start).collect());
             }
             Some(Position::Shift(_)) => {
-                return Err(
-                    Usage::new("--offset +N is not supported when consuming; use N or -N").into()
-                );
+                return Err(UsageError::new(
+                    "--offset +N is not supported when consuming; use N or -N",
+                )
+                .into());
             }
             Some(Position::TimestampMs(time_ms)) => {
                 let found = client.all_offsets(&metadata, time_ms, Isolation::Uncommitted).await?;
@@ -467,7 +469,7 @@ enum TemplatePiece {
 }
 
 impl Template {
-    fn parse(format: &str) -> Result<Self, Usage> {
+    fn parse(format: &str) -> Result<Self, UsageError> {
         let mut pieces = Vec::new();
         let mut text = String::new();
         let mut letters = format.chars();
@@ -487,7 +489,7 @@ impl Template {
                     }
                     other => {
                         let word: String = other.into_iter().collect();
-                        return Err(Usage::new(format!(
+                        return Err(UsageError::new(format!(
                             "unknown placeholder '%{word}'; use %k %v %p %o %t %h %T or %%"
                         )));
                     }

@@ -3,8 +3,8 @@
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::json;
+use util::UsageError;
 
-use crate::Usage;
 use crate::arguments::GlobalOptions;
 use crate::contexts::{Context, Contexts};
 use crate::output::Table;
@@ -59,9 +59,10 @@ impl ContextCommand {
             Self::List(_) => return list(&contexts, common),
             Self::Add(Add { name, ask }) => {
                 let Some(bootstrap) = common.bootstrap_flag() else {
-                    return Err(
-                        Usage::new("specify the cluster with --bootstrap HOST:PORT,...").into()
-                    );
+                    return Err(UsageError::new(
+                        "specify the cluster with --bootstrap HOST:PORT,...",
+                    )
+                    .into());
                 };
                 let secret_file = common.secret_file_flag()?;
                 let command_config = common.command_config_flag()?;

@@ -10,21 +10,22 @@ use std::time::Duration;
 use admin_client::Bootstrap;
 use anyhow::{Context, Result, anyhow};
 use clap::Args;
-use cluster::{LocalCluster, Mode, ServerId, ServerSelector, Target, UpOptions, find_binaries};
 use demo::{
     FaultAction, FaultFuture, Options, ProgressEvent, ProgressPrinter, Report, Topic, Verdict,
     input,
 };
 use futures::FutureExt;
-use util::{locks, text};
+use health::{Mode, ServerId};
+use local_cluster::{LocalCluster, ServerSelector, Target, UpOptions, find_binaries};
+use util::{UsageError, locks, text};
 
+use crate::Inconclusive;
 use crate::arguments::GlobalOptions;
 use crate::commands::mode;
 use crate::commands::shop_page::{Page, announce, heal_faults_forever};
 use crate::commands::up::Interrupts;
 use crate::commands::voters::Controllers;
 use crate::output::{Format, Output, print};
-use crate::{Inconclusive, Usage};
 
 /// The broker session timeouts that the demo assumes: that of `janus up` for a cluster it creates,
 /// and Kafka's default for an existing cluster.
@@ -86,7 +87,7 @@ impl Demo {
             date_order: self.date_order,
         };
         let plan = self.input.as_ref().map(|path| input::inspect(path, hints)).transpose();
-        let plan = plan.map_err(|error| Usage::new(text::escape(&error.to_string())))?;
+        let plan = plan.map_err(|error| UsageError::new(text::escape(&error.to_string())))?;
         let mut interrupts = Interrupts::new()?;
         let announced = async |credentials| match self.page {
             true => announce(&credentials, &output).await.map(Some),
@@ -257,7 +258,7 @@ fn faults(cluster: &LocalCluster, seconds: u64, output: &Output) -> Result<Vec<F
         vec![kill("leader killed", 0.15, leader), kill("active controller killed", 0.3, active)];
     let (mended, here) = (cluster.clone(), cluster.state()?.mode);
     faults.push(fault("both back", at(0.45), move || Box::pin(restart_killed(mended, dead))));
-    if !cluster::can_start_zookeeper() {
+    if !local_cluster::can_start_zookeeper() {
         output.note(
             "skipping the mode switch because ZooKeeper is not installed, or has no Java; run \
              `apt-get install zookeeper`, or set ZOOKEEPER_HOME and JAVA_HOME",

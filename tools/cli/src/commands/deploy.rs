@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use cluster::Mode;
-use cluster::deploy::{Deployment, InitOptions, UpdateOptions};
 use config::setting;
+use deployment::{Deployment, InitOptions, UpdateOptions};
+use health::Mode;
 use serde_json::json;
 
 use crate::arguments::GlobalOptions;
@@ -162,8 +162,8 @@ impl Update {
 
 impl Directories {
     fn run(self, common: &GlobalOptions) -> Result<()> {
-        let settings = cluster::format::load(&self.config)?;
-        let data = cluster::format::directories(&settings);
+        let settings = deployment::format::load(&self.config)?;
+        let data = deployment::format::directories(&settings);
         let mut paths = Vec::from_iter(data.iter().map(|it| it.display().to_string()));
         paths.extend(
             settings.get(setting!("janus.log.dir")).filter(|it| !it.is_empty()).map(String::from),

@@ -3,16 +3,16 @@
 use admin_client::{ADMIN_TIMEOUT_MS, check};
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
-use cluster::{Features, ServerBuild, describe_quorum};
+use health::{Features, ServerBuild, describe_quorum};
 use kafka::messages::update_features::FeatureUpdateKey;
 use kafka::messages::{ApiVersionsRequest, UpdateFeaturesRequest};
 use metadata::Command;
 use metadata::control::UpdateFeatures;
 use metadata::features::{Build, INITIAL, JANUS_VERSION, LATEST, Level, Levels, TABLE, level_of};
 use serde_json::json;
+use util::UsageError;
 
 use super::voters::{Controllers, submit};
-use crate::Usage;
 use crate::arguments::GlobalOptions;
 use crate::output::{Format, Table, can_prompt, confirm};
 
@@ -52,9 +52,11 @@ impl PinnedFeatures {
     pub(crate) fn levels(&self) -> Result<Levels> {
         let levels: Levels = self.feature.iter().cloned().collect();
         if levels.len() < self.feature.len() {
-            return Err(Usage::new("--feature: a feature is listed more than once").into());
+            return Err(UsageError::new("--feature: a feature is listed more than once").into());
         }
-        TABLE.check_pinned(&levels).map_err(|error| Usage::new(format!("--feature: {error}")))?;
+        TABLE
+            .check_pinned(&levels)
+            .map_err(|error| UsageError::new(format!("--feature: {error}")))?;
         Ok(levels)
     }
 }

@@ -5,15 +5,13 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use clap::Args;
-use cluster::format::{directories, format_directory, load, random_cluster_id};
-use cluster::set_in_text;
 use config::address::VoterAddress;
 use config::directory::{ClusterId, DirectoryError};
-use config::setting;
+use config::{set_in_text, setting};
+use deployment::format::{directories, format_directory, load, random_cluster_id};
 use metadata::features::{JANUS_VERSION, SECURITY};
-use util::text;
+use util::{UsageError, text};
 
-use crate::Usage;
 use crate::arguments::GlobalOptions;
 use crate::commands::features::PinnedFeatures;
 use crate::output::Table;
@@ -58,16 +56,17 @@ impl FormatCommand {
             return Ok(output.show_message(&document, || id)?);
         }
         let (Some(config), Some(cluster_id)) = (&self.config, &self.cluster_id) else {
-            return Err(Usage::new("--config FILE and --cluster-id ID are required").into());
+            return Err(UsageError::new("--config FILE and --cluster-id ID are required").into());
         };
         let features = self.features.levels()?;
         let users =
             self.add_scram.iter().map(|it| super::add_scram::parse(it)).collect::<Result<Vec<_>>>();
-        let users = users.map_err(|error| Usage::new(format!("--add-scram: {error:#}")))?;
+        let users = users.map_err(|error| UsageError::new(format!("--add-scram: {error:#}")))?;
         if !users.is_empty() && features.get(JANUS_VERSION).is_some_and(|level| *level < SECURITY) {
-            return Err(
-                Usage::new(format!("--add-scram requires {JANUS_VERSION} {SECURITY}")).into()
-            );
+            return Err(UsageError::new(format!(
+                "--add-scram requires {JANUS_VERSION} {SECURITY}"
+            ))
+            .into());
         }
         if let Some(controllers) = &self.initial_controllers {
             write_voters(config, controllers)?;
@@ -75,7 +74,7 @@ impl FormatCommand {
         let settings = load(config)?;
         settings.warnings().iter().for_each(|warning| output.warn(warning));
         let cluster_id = ClusterId::parse(cluster_id).map_err(|why| {
-            Usage::new(format!(
+            UsageError::new(format!(
                 "--cluster-id: {why}; `janus format --random-cluster-id` prints one"
             ))
         })?;
@@ -126,7 +125,7 @@ impl FormatCommand {
 fn write_voters(config: &Path, controllers: &str) -> Result<()> {
     let parse = |voter| {
         VoterAddress::parse(voter).ok_or_else(|| {
-            Usage::new(format!("--initial-controllers: '{voter}' is not ID@HOST:PORT"))
+            UsageError::new(format!("--initial-controllers: '{voter}' is not ID@HOST:PORT"))
         })
     };
     let voters = controllers.split(',').map(parse).collect::<Result<Vec<_>, _>>()?;
@@ -136,7 +135,7 @@ fn write_voters(config: &Path, controllers: &str) -> Result<()> {
         return Ok(());
     }
     if !known.is_empty() {
-        return Err(Usage::new(format!(
+        return Err(UsageError::new(format!(
             "--initial-controllers: {} already sets {VOTERS}={known}; the two lists must match",
             config.display()
         ))

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use admin_client::Credentials;
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand, ValueEnum};
-use cluster::{KafkaRelease, Mode};
+use health::Mode;
 use lab::experiment::{
     BuiltInExperiment, Experiment, Sweep, TEMPLATE, Timeouts, built_in, line_of_key,
 };
@@ -19,11 +19,11 @@ use lab::run::{Invocation, RunDirectory, RunOptions, RunPlan};
 use lab::system::{
     ApacheKafka, ExternalCluster, JanusCluster, System, check_distinct, unsupported_reason,
 };
+use local_cluster::KafkaRelease;
 use serde::Serialize;
-use util::text;
 use util::words::plural;
+use util::{UsageError, text};
 
-use crate::Usage;
 use crate::arguments::GlobalOptions;
 use crate::commands::temporary_security::TemporarySecurity;
 use crate::commands::up::{Interrupts, validate_setting};
@@ -250,7 +250,7 @@ impl From<BuiltInExperiment> for ExperimentSource {
 }
 
 impl ExperimentSource {
-    fn find(name_or_file: &str) -> Result<Self, Usage> {
+    fn find(name_or_file: &str) -> Result<Self, UsageError> {
         if let Some(it) = BuiltInExperiment::find(name_or_file) {
             return Ok(it.into());
         }
@@ -258,12 +258,13 @@ impl ExperimentSource {
         if !name_or_file.ends_with(".toml") && (path.is_dir() || !path.exists()) {
             let meant = BuiltInExperiment::closest_name(name_or_file);
             let meant = meant.map_or(".".to_owned(), |name| format!("; did you mean '{name}'?"));
-            return Err(Usage::new(format!(
+            return Err(UsageError::new(format!(
                 "unknown experiment '{name_or_file}'{meant} Run `janus lab list` to list \
                  experiments, or `janus lab new FILE` to create one"
             )));
         }
-        let (experiment, text) = Experiment::read(path).map_err(|it| Usage::new(it.to_string()))?;
+        let (experiment, text) =
+            Experiment::read(path).map_err(|it| UsageError::new(it.to_string()))?;
         Ok(Self { name: experiment.name, file: Some(name_or_file.to_owned()), text })
     }
 
@@ -299,10 +300,14 @@ impl Run {
         let output = common.output();
         match self.experiment.as_str() {
             "suite" | "campaigns" if !self.set.is_empty() || self.sweep.is_some() => {
-                return Err(Usage::new("--set and --sweep apply to a single experiment").into());
+                return Err(
+                    UsageError::new("--set and --sweep apply to a single experiment").into()
+                );
             }
             "suite" | "campaigns" if !self.command.is_empty() => {
-                return Err(Usage::new("an application is tested with a single experiment").into());
+                return Err(
+                    UsageError::new("an application is tested with a single experiment").into()
+                );
             }
             "suite" => return self.run_suite(&output).await,
             "campaigns" => return self.run_campaigns(&output).await,
@@ -330,22 +335,22 @@ impl Run {
         &self,
         source: &ExperimentSource,
         overrides: &[(String, String)],
-    ) -> Result<Experiment, Usage> {
+    ) -> Result<Experiment, UsageError> {
         let shown = source.file.as_ref().unwrap_or(&source.name);
         let mut experiment = Experiment::parse_with_overrides(shown, &source.text, overrides)
-            .map_err(|error| Usage::new(error.to_string()))?;
+            .map_err(|error| UsageError::new(error.to_string()))?;
         experiment.name.clone_from(&source.name);
         for (key, value) in &experiment.cluster.set.0 {
             validate_setting(key, value).map_err(|error| {
                 let full = format!("cluster.set.{key}");
-                Usage::new(match overrides.iter().any(|(known, _)| *known == full) {
+                UsageError::new(match overrides.iter().any(|(known, _)| *known == full) {
                     true => format!("{shown} with {full}={value}: {error}"),
                     false => format!("{shown}, line {}: {error}", line_of_key(&source.text, key)),
                 })
             })?;
         }
         if self.command.is_empty() && experiment.needs_application() {
-            return Err(Usage::new(format!(
+            return Err(UsageError::new(format!(
                 "{shown} tests an application; add its command: janus lab run {shown} -- COMMAND"
             )));
         }
@@ -390,7 +395,7 @@ impl Run {
             let reason = "--secure applies only to clusters that the lab creates, and \
                           --command-config and --context only to described ones (--mode none \
                           --beside FILE); to combine both, set command_config in the description";
-            return Err(Usage::new(reason).into());
+            return Err(UsageError::new(reason).into());
         }
         if common.has_credential_flags() {
             common.load_workload_credentials()?;
@@ -428,7 +433,7 @@ impl Run {
                 "load.replication_factor is {replicas}, but the cluster has {}; increase cluster.brokers",
                 plural(brokers, "broker")
             );
-            return Err(Usage::new(reason).into());
+            return Err(UsageError::new(reason).into());
         }
         let mut systems: Vec<Arc<dyn System>> = Vec::new();
         for mode in modes.all() {
@@ -446,10 +451,10 @@ impl Run {
         for name in &self.beside {
             systems.push(comparison_system(name, &experiment, &self.login)?);
         }
-        let usage = |error: anyhow::Error| Usage::new(format!("{error:#}"));
+        let usage = |error: anyhow::Error| UsageError::new(format!("{error:#}"));
         check_distinct(&systems).map_err(usage)?;
         if systems.is_empty() {
-            return Err(Usage::new("--mode none requires --beside").into());
+            return Err(UsageError::new("--mode none requires --beside").into());
         }
         let session_ms = systems.iter().map(|it| it.session_ms()).max().unwrap_or(0);
         let records = experiment.expected_record_count(session_ms);
@@ -458,7 +463,7 @@ impl Run {
                 "the experiment would produce {records} records, but the limit is {RECORDS_MAX}; \
                  reduce rate, partitions or at_s"
             );
-            return Err(Usage::new(reason).into());
+            return Err(UsageError::new(reason).into());
         }
         if !self.yes && !self.confirmed.swap(true, Ordering::Relaxed) {
             for system in
@@ -538,6 +543,6 @@ fn comparison_system(
         return Ok(Arc::new(ApacheKafka::new(release, experiment)?));
     }
     let described = ExternalCluster::read(Path::new(name), login)
-        .map_err(|error| Usage::new(format!("{error:#}")))?;
+        .map_err(|error| UsageError::new(format!("{error:#}")))?;
     Ok(Arc::new(described))
 }

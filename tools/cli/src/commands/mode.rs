@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand};
-use cluster::{Mode as To, OutdatedLine};
 use futures::future::join_all;
 use grpc::client::ControllerClient;
 use grpc::{ChangeModeReply, ChangeModeRequest, DescribeModeReply, DescribeModeRequest};
+use local_cluster::{Mode as To, OutdatedLine};
 use metadata::Mode;
 use metadata::switch::StoreHint;
 use serde::Serialize;
@@ -198,7 +198,7 @@ impl ModeStatusCommand {
         if self.write && local.is_none() {
             let reason = "--write requires a local cluster; for a remote cluster, update \
                           zookeeper.connect or controller.quorum.voters manually";
-            return Err(crate::Usage::new(reason).into());
+            return Err(util::UsageError::new(reason).into());
         }
         let mut status = ModeResponses::fetch(&Controllers::find(common).await?).await?.status();
         if let Some(cluster) = local {
@@ -236,7 +236,7 @@ impl ModePlanCommand {
         };
         if self.target.to == To::ZooKeeper && connect.is_empty() {
             if common.local()?.is_none() {
-                return Err(crate::Usage::new(NAME_ENSEMBLE).into());
+                return Err(util::UsageError::new(NAME_ENSEMBLE).into());
             }
             common.output().note("the switch will start a ZooKeeper ensemble on this machine");
         }
@@ -291,7 +291,7 @@ impl ModeSwitchCommand {
         output.show_message(&report, || report.to_string())?;
         if let Some(cluster) = common.local()?.filter(|_| to == To::Raft) {
             let running = cluster.running_servers()?;
-            let unused = running.iter().filter(|it| it.role == cluster::Role::ZooKeeper).count();
+            let unused = running.iter().filter(|it| it.role == health::Role::ZooKeeper).count();
             if unused > 0 {
                 output.note(format!(
                     "the local ensemble ({}) is no longer used and keeps running; stop it with `janus stop zookeeper N`",
@@ -356,7 +356,7 @@ impl fmt::Display for SwitchReport {
 async fn start_local_ensemble(common: &GlobalOptions) -> Result<String> {
     match common.local()? {
         Some(cluster) => cluster.start_ensemble().await,
-        None => Err(crate::Usage::new(NAME_ENSEMBLE).into()),
+        None => Err(util::UsageError::new(NAME_ENSEMBLE).into()),
     }
 }
 

@@ -20,11 +20,11 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{DeliveryResult, Header, OwnedHeaders};
 use rdkafka::producer::{BaseRecord, Producer, ProducerContext, ThreadedProducer};
 use serde_json::json;
+use util::UsageError;
 use util::words::plural;
 
 use self::input::{Input, LINE_BYTES_MAX, ReadAs};
 use self::transaction::Transaction;
-use crate::Usage;
 use crate::arguments::{GlobalOptions, parse_key_value};
 use crate::commands::up::Interrupts;
 use crate::escapes::unescape;
@@ -183,7 +183,7 @@ impl Produce {
     fn transaction(&self) -> Result<Option<Arc<Transaction>>> {
         let Some(id) = &self.transactional else { return Ok(None) };
         if !matches!(self.acks.as_str(), "all" | "-1") {
-            return Err(Usage::new("--transactional requires --acks all").into());
+            return Err(UsageError::new("--transactional requires --acks all").into());
         }
         Ok(Some(Arc::new(Transaction::new(
             id.clone(),

@@ -3,6 +3,7 @@
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
+use health::{ControllerRole, Status, Subject};
 use serde::Serialize;
 
 use super::recover::{RecoverOptions, recover};
@@ -10,7 +11,6 @@ use super::status::{json_name, probe};
 use super::voters::{QuorumAddCommand, QuorumRemoveCommand, QuorumReplaceCommand};
 use crate::arguments::GlobalOptions;
 use crate::output::Table;
-use cluster::{ControllerRole, Status, Subject};
 
 /// Inspect the controller quorum and change its voters
 #[derive(Debug, Subcommand)]

@@ -9,8 +9,8 @@ use kafka::messages::describe_client_quotas::ComponentData;
 use kafka::messages::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
 use security::{QuotaEntity, QuotaKey, Rate};
 use serde_json::{Value, json};
+use util::UsageError;
 
-use crate::Usage;
 use crate::arguments::{GlobalOptions, parse_key_value};
 use crate::output::Table;
 
@@ -94,7 +94,9 @@ impl Quotas {
             }
         };
         let entity = QuotaEntity::from_parts(entity.parts()).map_err(|error| {
-            Usage::new(format!("{error}; use --user, --client-id, --ip or their --default-* forms"))
+            UsageError::new(format!(
+                "{error}; use --user, --client-id, --ip or their --default-* forms"
+            ))
         })?;
         alter(common, &entity, &changes).await
     }
@@ -113,7 +115,7 @@ async fn alter(
     }
     for (key, rate) in changes {
         rate.map_or(Ok(()), |rate| entity.validate(*key, rate))
-            .map_err(|error| Usage::new(error.to_string()))?;
+            .map_err(|error| UsageError::new(error.to_string()))?;
         entry.ops.push(OpData {
             key: key.name().into(),
             value: rate.map_or(0.0, Rate::get),

@@ -6,9 +6,9 @@ use admin_client::{Client, MoveProgress, ReplicaLayout};
 use clap::Args;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
+use util::UsageError;
 use util::words::{brokers, bytes, plural};
 
-use crate::Usage;
 use crate::output::Output;
 
 /// The minimum throttle in bytes per second. A lower value was most likely meant in another unit.
@@ -22,12 +22,14 @@ pub(super) struct Throttle {
     pub(super) throttle: Option<u64>,
 }
 
-fn parse_rate(text: &str) -> Result<u64, Usage> {
+fn parse_rate(text: &str) -> Result<u64, UsageError> {
     let size = text.strip_suffix("/s").unwrap_or(text);
     // Reject units that end in a lowercase `b`, because `Mb` may mean megabits.
     let parsed = parse_size::parse_size(size).ok().filter(|_| !size.ends_with('b'));
     let rate = parsed.filter(|it| (RATE_MIN..i64::MAX as u64).contains(it));
-    rate.ok_or_else(|| Usage::new("expected bytes per second, at least 1kB, such as 50MB or 64MiB"))
+    rate.ok_or_else(|| {
+        UsageError::new("expected bytes per second, at least 1kB, such as 50MB or 64MiB")
+    })
 }
 
 /// Adds partition sizes and cordoned brokers to `layout`. Warns if a broker reports no sizes.

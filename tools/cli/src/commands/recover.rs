@@ -6,16 +6,17 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use clap::Args;
-use cluster::tool_credentials;
+use health::tool_credentials;
 use indicatif::ProgressBar;
 use recovery::{Cluster, ExportedMetadata, Operator, Options, Plan, Report, WaitingPartition};
+use util::UsageError;
 use util::words::plural;
 
 use super::metadata::read_export;
 use super::voters::{Controllers, parse_voter};
+use crate::AlreadyReported;
 use crate::arguments::GlobalOptions;
 use crate::output::{Output, confirm, print_stderr};
-use crate::{AlreadyReported, Usage};
 
 /// The maximum number of partitions listed in one output line. The JSON report lists all.
 const NAMED_MAX: usize = 10;
@@ -106,7 +107,7 @@ async fn find_cluster(
     let exported = export.and_then(|it| it.image.cluster_id.as_deref());
     let cluster_id = flags.cluster_id.as_deref().or(exported);
     let cluster_id = cluster_id.ok_or_else(|| {
-        Usage::new(
+        UsageError::new(
             "--controllers needs --cluster-id or --from; the ID is in any server's meta.properties",
         )
     })?;
@@ -115,7 +116,7 @@ async fn find_cluster(
         None => {
             let local = common.local()?;
             local
-                .ok_or_else(|| Usage::new("--controllers needs --secret-file"))?
+                .ok_or_else(|| UsageError::new("--controllers needs --secret-file"))?
                 .credentials(cluster_id)?
         }
     };

@@ -5,14 +5,15 @@ use std::process::Stdio;
 use admin_client::{Bootstrap, Change, Resource, WaitPolicy};
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, ValueEnum};
-use cluster::{BrokerState, ControllerRole, Probe, Role, ServerId, Status, wait_until_in_sync};
+use health::{BrokerState, ControllerRole, Probe, Role, ServerId, Status};
+use local_cluster::wait_until_in_sync;
 use metadata::healing;
 use serde::Serialize;
 use serde_json::json;
+use util::UsageError;
 
 use super::can_stop::{require_safe, wait};
 use super::status::{POLL_INTERVAL, json_name, probe};
-use crate::Usage;
 use crate::arguments::GlobalOptions;
 
 /// Restart the controllers and brokers one at a time, each when it can stop, then restore the preferred leaders
@@ -121,7 +122,7 @@ impl Roll {
             }
             _ => return Ok(()),
         };
-        Err(Usage::new(problem).into())
+        Err(UsageError::new(problem).into())
     }
 
     /// Orders the restarts: standby controllers, the active controller, then the brokers.

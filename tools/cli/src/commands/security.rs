@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use cluster::secure::{
+use deployment::secure::{
     CLIENT_PROPERTIES, CertificateOptions, LIBRDKAFKA_PROPERTIES, SecurityFiles,
 };
 use serde_json::json;
+use util::UsageError;
 
-use crate::Usage;
 use crate::arguments::GlobalOptions;
 
 /// Set up TLS, SASL and ACLs
@@ -54,7 +54,7 @@ impl Security {
                 "--renew: {} contains no ca.pem; pass the existing directory with --out",
                 out.display()
             );
-            return Err(Usage::new(reason).into());
+            return Err(UsageError::new(reason).into());
         }
         let install_directory = install_dir.as_deref();
         let wanted = CertificateOptions { hosts: &hosts, install_directory, days, renew };

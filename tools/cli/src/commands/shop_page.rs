@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 
 use admin_client::{Bootstrap, Credentials};
 use anyhow::Result;
-use cluster::{LocalCluster, ServerId};
 use console::{ClusterMonitor, ConsoleListener};
 use demo::ShopSnapshot;
+use health::ServerId;
+use local_cluster::LocalCluster;
 use tokio::task::JoinSet;
 
 use crate::commands::console::bind_default_port;

@@ -4,15 +4,16 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use cluster::{Health, Probe, Status};
+use health::{Health, Probe, Status};
 use indicatif::{HumanBytes, ProgressBar};
 use serde::Serialize;
+use util::UsageError;
 use util::words::plural;
 
 use super::voters::parse_voter;
+use crate::AlreadyReported;
 use crate::arguments::GlobalOptions;
 use crate::output::{Format, Table};
-use crate::{AlreadyReported, Usage};
 
 /// The interval between status checks while a command waits for the cluster.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -65,7 +66,7 @@ impl StatusCommand {
             (self.options.probe(common)?, common.wait_policy(&ProgressBar::hidden()).start());
         if let Some(cluster_id) = self.cluster_id {
             if common.local()?.is_none() && common.secret()?.is_none() {
-                return Err(Usage::new("--controllers needs --secret-file").into());
+                return Err(UsageError::new("--controllers needs --secret-file").into());
             }
             let addresses = self.controllers.into_iter().map(|(_, address)| address);
             probe = probe.with_controllers(cluster_id, addresses.collect());

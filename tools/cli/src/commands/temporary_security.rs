@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use anyhow::{Context, Result};
 use clap::Args;
-use cluster::secure::SecurityFiles;
+use deployment::secure::SecurityFiles;
 use tempfile::TempDir;
 
 #[derive(Debug, Default, Args)]

@@ -6,16 +6,16 @@ use std::time::Instant;
 
 use anyhow::{Context, Result};
 use clap::Args;
-use cluster::secure::{LIBRDKAFKA_PROPERTIES, SecurityFiles};
-use cluster::{BASE_MAX, LocalCluster, Mode, ServerId, StopResult, UpOptions};
+use deployment::secure::{LIBRDKAFKA_PROPERTIES, SecurityFiles};
+use health::{Mode, ServerId};
+use local_cluster::{BASE_MAX, LocalCluster, StopResult, UpOptions};
 use metadata::features::{JANUS_VERSION, SECURITY};
 use serde_json::json;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use tokio::signal::unix::{SignalKind, signal};
-use util::procinfo;
 use util::words::plural;
+use util::{UsageError, procinfo};
 
-use crate::Usage;
 use crate::arguments::{GlobalOptions, parse_key_value};
 use crate::commands::console::serve_local;
 use crate::commands::features::PinnedFeatures;
@@ -82,7 +82,7 @@ impl Up {
         let features = self.features.levels()?;
         if self.secure && features.get(JANUS_VERSION).is_some_and(|level| *level < SECURITY) {
             let reason = format!("--secure needs {JANUS_VERSION} {SECURITY}; remove --feature");
-            return Err(Usage::new(reason).into());
+            return Err(UsageError::new(reason).into());
         }
         let mut cluster = common.cluster_to_start()?;
         let options = UpOptions {
@@ -137,7 +137,7 @@ fn set_up_security(
 ) -> Result<Option<SecurityFiles>> {
     match cluster.state_if_any()? {
         None if secure => cluster.create_security_files().map(Some),
-        Some(state) if secure && state.security.is_none() => Err(Usage::new(format!(
+        Some(state) if secure && state.security.is_none() => Err(UsageError::new(format!(
             "the cluster in {} was created without --secure; choose another --data",
             cluster.data_directory().display()
         ))
@@ -238,7 +238,7 @@ impl Down {
 
 /// Validates the key and value of a `--set` flag.
 pub(crate) fn check_setting(key: &str, value: &str) -> Result<()> {
-    validate_setting(key, value).map_err(|why| Usage::new(format!("--set: {why}")).into())
+    validate_setting(key, value).map_err(|why| UsageError::new(format!("--set: {why}")).into())
 }
 
 /// Validates a server setting. The error includes a suggestion.

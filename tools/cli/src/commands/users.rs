@@ -16,9 +16,8 @@ use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use security::ScramMechanism;
 use serde::Serialize;
 use serde_json::json;
-use util::text;
+use util::{UsageError, text};
 
-use crate::Usage;
 use crate::arguments::GlobalOptions;
 use crate::output::Table;
 
@@ -110,7 +109,7 @@ impl Users {
             Self::Delete { user, yes } => {
                 let mechanisms = user.mechanisms(&existing)?;
                 if !yes && user.is_logged_in(common, &mechanisms) {
-                    return Err(Usage::new(format!(
+                    return Err(UsageError::new(format!(
                         "this command logs in as {:?}, so deleting that user locks you out; pass \
                          --yes if another administrator exists",
                         user.name
@@ -143,9 +142,11 @@ impl Users {
 }
 
 /// Rejects `User:alice` as a user name: it would match only the principal `User:User:alice`.
-pub(super) fn reject_principal(name: &str) -> Result<(), Usage> {
+pub(super) fn reject_principal(name: &str) -> Result<(), UsageError> {
     match name.strip_prefix("User:") {
-        Some(bare) => Err(Usage::new(format!("{name:?} is a principal; use the name {bare:?}"))),
+        Some(bare) => {
+            Err(UsageError::new(format!("{name:?} is a principal; use the name {bare:?}")))
+        }
         None => Ok(()),
     }
 }
@@ -249,9 +250,9 @@ fn table(credentials: &[Credential]) -> Table {
     table
 }
 
-pub(super) fn parse_mechanism(text: &str) -> Result<ScramMechanism, Usage> {
+pub(super) fn parse_mechanism(text: &str) -> Result<ScramMechanism, UsageError> {
     ScramMechanism::from_name(&text.to_uppercase())
-        .ok_or_else(|| Usage::new("the mechanism must be SCRAM-SHA-256 or SCRAM-SHA-512"))
+        .ok_or_else(|| UsageError::new("the mechanism must be SCRAM-SHA-256 or SCRAM-SHA-512"))
 }
 
 /// Reads a password from a file, or else from the terminal or stdin.
@@ -269,19 +270,19 @@ pub(super) fn read_password(file: Option<&Path>) -> Result<String> {
     Ok(parse_password(&text)?.to_owned())
 }
 
-fn parse_password(text: &str) -> Result<&str, Usage> {
+fn parse_password(text: &str) -> Result<&str, UsageError> {
     let lines = text.trim_start_matches('\u{feff}').split(['\r', '\n']);
     let mut lines = lines.filter(|line| !line.trim().is_empty());
     let password = lines.next().unwrap_or_default();
     if password != password.trim() {
-        return Err(Usage::new("the password begins or ends with whitespace; remove it"));
+        return Err(UsageError::new("the password begins or ends with whitespace; remove it"));
     }
     if password.is_empty()
         || lines.next().is_some()
         || password.contains(char::is_control)
         || text.len() as u64 >= PASSWORD_BYTES_MAX
     {
-        return Err(Usage::new(format!(
+        return Err(UsageError::new(format!(
             "the password must be one non-empty line of UTF-8, shorter than {PASSWORD_BYTES_MAX} bytes"
         )));
     }

@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 use admin_client::Client;
 use anyhow::{Context, Result, anyhow, bail};
 use clap::Args;
-use cluster::{
-    LocalCluster, QuorumResponses, QuorumView, RejectedStore, Role, Status, describe_quorum,
-    tool_credentials,
-};
 use grpc::auth::Credentials;
 use grpc::change_quorum_request::Change;
 use grpc::client::ControllerClient;
 use grpc::{ChangeQuorumRequest, DescribeQuorumReply, NotActive, QuorumMember, SubmitRequest};
+use health::{
+    QuorumResponses, QuorumView, RejectedStore, Role, Status, describe_quorum, tool_credentials,
+};
+use local_cluster::LocalCluster;
 use metadata::{Command, Record, codec};
 use tokio::time::timeout;
 use tonic::Code;

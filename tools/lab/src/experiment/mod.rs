@@ -141,7 +141,7 @@ pub struct Cluster {
     pub session_timeout_ms: Option<u32>,
     /// The TLS and SASL files, set by `janus lab run --secure`.
     #[serde(skip)]
-    pub security: Option<cluster::secure::SecurityFiles>,
+    pub security: Option<deployment::secure::SecurityFiles>,
 }
 
 /// Upper bounds on client stalls and latency. Regardless of these limits, a run fails if records

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster::{Network, Role, ServerId};
+use fault_injection::Network;
+use health::{Role, ServerId};
 use serde::Deserialize;
 
 use super::fault_target::RegionName;

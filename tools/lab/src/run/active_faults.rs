@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use cluster::ServerId;
+use health::ServerId;
 
 use crate::experiment::{DiskFault, FaultKind};
 use crate::system::{Signal, injection_signal};

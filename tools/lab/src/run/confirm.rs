@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use admin_client::{Bootstrap, Client, ClientError, Connection};
 use anyhow::{Context, Result, ensure};
-use cluster::{Role, ServerId};
 use futures::future::join_all;
+use health::{Role, ServerId};
 use kafka::messages::MetadataRequest;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use cluster::Role;
+use health::Role;
 use tokio::task::JoinSet;
 use util::locks::lock;
 use util::procinfo;
@@ -138,7 +138,7 @@ fn sample_servers(system: &dyn System, seen: &Mutex<UsageSamples>, first: bool) 
 /// Returns `None` if the process has exited.
 fn sample_process(pid: i32) -> Option<ProcessUsage> {
     Some(ProcessUsage {
-        cpu_ticks: cluster::cpu_ticks(pid)?,
+        cpu_ticks: local_cluster::cpu_ticks(pid)?,
         resident_bytes: procinfo::resident_bytes(pid)?,
         written_bytes: procinfo::written_bytes(pid),
     })

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use cluster::ServerId;
+use health::ServerId;
+use history::VerdictKind;
 use serde::{Deserialize, Serialize};
 
 use super::conditions::TestConditions;
@@ -11,7 +12,6 @@ use super::explanation::CriticalPath;
 use super::latency::Latencies;
 use super::replay::Replay;
 use super::setup::ClusterSetup;
-use history::VerdictKind;
 
 /// The result of one repeat on one system under test. Points in time, in fields that end in `_us`
 /// or `_s`, are relative to the first fault.

@@ -1,6 +1,6 @@
 //! Describes an injected fault for reports.
 
-use cluster::ServerId;
+use health::ServerId;
 
 use crate::experiment::{Direction, DiskFault, Fault, FaultDuration, FaultKind, FaultTarget};
 

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cluster::Role;
+use health::Role;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use util::locks::lock;

@@ -18,8 +18,8 @@ use std::io::{BufRead, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use cluster::ServerId;
 use critical_path::RecordedEvent;
+use health::ServerId;
 use history::{FinalRead, History};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

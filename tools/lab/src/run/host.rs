@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 use std::{fmt, fs};
 
 use anyhow::{Context, Result};
-use cluster::find_binaries;
+use local_cluster::find_binaries;
 use serde::{Deserialize, Serialize};
 use util::procinfo;
 use util::words::plural;

@@ -8,8 +8,9 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use cluster::{FaultyDisk, Role, ServerId, WallClock};
+use fault_injection::{FaultyDisk, WallClock};
 use futures::future::try_join_all;
+use health::{Role, ServerId};
 use rand::rngs::StdRng;
 use rand::seq::index;
 use rand::{RngExt, SeedableRng};

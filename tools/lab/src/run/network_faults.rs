@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use application_history::Proxy;
-use cluster::{LinkFaults, Network, Role, ServerId};
+use fault_injection::{LinkFaults, Network};
+use health::{Role, ServerId};
 
 use crate::experiment::{Direction, FaultKind};
 

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use cluster::{Role, ServerId};
 use critical_path::{RecordedEvent, Server};
+use health::{Role, ServerId};
 use recorder::{Cursor, Entry, EventPage, ReplicaSample, Scope};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

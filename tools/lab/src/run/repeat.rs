@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use admin_client::Client;
 use anyhow::{Context, Result};
-use cluster::{Mode, Role, ServerId};
 use critical_path::{Outage, RecordedEvent};
+use health::{Mode, Role, ServerId};
 use history::{FinalRead, History, VerdictKind};
 use recorder::PartitionId;
 use util::locks::lock;

@@ -10,7 +10,7 @@ use std::io::{Read, Seek, SeekFrom};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use cluster::{Role, ServerId};
+use health::{Role, ServerId};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 

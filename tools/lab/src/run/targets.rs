@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use admin_client::Client;
 use anyhow::{Context, Result, bail};
-use cluster::{Role, ServerId};
+use health::{Role, ServerId};
 use kafka::messages::{FindCoordinatorRequest, MetadataResponse};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;

@@ -7,10 +7,9 @@ use std::time::{Duration, Instant};
 use admin_client::Bootstrap;
 use anyhow::{Context, Result, bail};
 use async_trait::async_trait;
-use cluster::{
-    FaultyDisk, LocalCluster, Mode, Network, Role, ServerId, ServerSelector, Status, Target,
-    UpOptions, WallClock, find_binaries,
-};
+use fault_injection::{FaultyDisk, Network, WallClock};
+use health::{Mode, Role, ServerId, Status};
+use local_cluster::{LocalCluster, ServerPaths, ServerSelector, Target, UpOptions, find_binaries};
 use tempfile::TempDir;
 use tokio::time::sleep;
 
@@ -73,7 +72,7 @@ impl JanusCluster {
             set: set.into_iter().collect(),
         };
         let mut cluster = LocalCluster::new(&folder.path().join("cluster"), find_binaries()?)?
-            .with_credentials(cluster::secure::admin_credentials(options.security.as_ref())?);
+            .with_credentials(deployment::secure::admin_credentials(options.security.as_ref())?);
         if experiment.needs_disk_fault_injection() {
             cluster = cluster.with_disk_faults()?;
         }

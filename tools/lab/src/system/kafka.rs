@@ -7,10 +7,9 @@ use std::time::Duration;
 use admin_client::{Bootstrap, Client};
 use anyhow::{Context, Result, bail};
 use async_trait::async_trait;
-use cluster::{
-    FaultyDisk, KafkaCluster, KafkaOptions, KafkaRelease, Mode, Network, Process, Role, ServerId,
-    Status, WallClock, find_binaries, find_disk_faults,
-};
+use fault_injection::{FaultyDisk, Network, WallClock, find_disk_faults};
+use health::{Mode, Role, ServerId, Status};
+use local_cluster::{KafkaCluster, KafkaOptions, KafkaRelease, Process, find_binaries};
 use rustix::process::Signal as Sent;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

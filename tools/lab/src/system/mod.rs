@@ -15,7 +15,8 @@ use std::time::Duration;
 use admin_client::Bootstrap;
 use anyhow::{Result, bail};
 use async_trait::async_trait;
-use cluster::{BrokerState, FaultyDisk, Health, Mode, Network, ServerId, Status, WallClock};
+use fault_injection::{FaultyDisk, Network, WallClock};
+use health::{BrokerState, Health, Mode, ServerId, Status};
 use serde::{Deserialize, Serialize};
 
 use crate::experiment::{FaultKind, Timeouts};

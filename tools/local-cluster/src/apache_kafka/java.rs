@@ -6,9 +6,11 @@
 
 use std::path::{Path, PathBuf};
 
+use deployment::java::Search;
+use health::{Role, ServerId};
+
 use super::KafkaOptions;
-use crate::java::Search;
-use crate::state::{Role, ServerId};
+use crate::paths::ServerPaths;
 
 /// The performance flags of Kafka's `kafka-run-class.sh`.
 const SHIPPED: [&str; 6] = [
@@ -87,7 +89,10 @@ pub(super) fn hide_arguments(arguments: &mut Vec<String>, file: &Path) -> anyhow
     let class =
         arguments.iter().position(|it| it == STORAGE_TOOL).expect("the line runs this tool");
     let quote = |word: String| format!("\"{}\"\n", word.replace('\\', "\\\\").replace('"', "\\\""));
-    crate::secure::write_private(file, &arguments.drain(class..).map(quote).collect::<String>())?;
+    deployment::secure::write_private(
+        file,
+        &arguments.drain(class..).map(quote).collect::<String>(),
+    )?;
     arguments.push(format!("@{}", file.display()));
     Ok(())
 }

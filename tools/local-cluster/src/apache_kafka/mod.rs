@@ -17,15 +17,15 @@ use std::time::{Duration, Instant};
 
 use admin_client::{Bootstrap, ClientError, Connection, Credentials};
 use anyhow::{Context, Result, bail};
+use deployment::secure::{SecurityFiles, scram_argument, write_private};
+use fault_injection::{FaultyDisk, Network, WallClock, preload};
+use health::{Role, ServerId};
 
-use crate::disk::FaultyDisk;
-use crate::network::Network;
+use crate::paths::ServerPaths;
 use crate::ports::{PortReservations, ServerCounts};
-use crate::preload::WallClock;
 use crate::process::{Process, Signal};
-use crate::secure::{SecurityFiles, scram_argument, write_private};
-use crate::state::{Role, Server, ServerId, endpoints};
-use crate::{ports, preload, ready, stop, tail, zookeeper};
+use crate::state::{Server, endpoints};
+use crate::{ports, ready, stop, tail, zookeeper};
 
 mod java;
 mod properties;
@@ -166,7 +166,7 @@ impl KafkaCluster {
             ports::choose(0, sizes).context("no free ports for Apache Kafka")?;
         let folder =
             std::path::absolute(folder).context("cannot determine the current directory")?;
-        let credentials = crate::secure::admin_credentials(options.security.as_ref())?;
+        let credentials = deployment::secure::admin_credentials(options.security.as_ref())?;
         let cluster = Self { options, version, folder, servers, credentials, _claims: claims };
         for server in &cluster.servers {
             cluster.write_files(server)?;
@@ -219,7 +219,7 @@ impl KafkaCluster {
     /// Makes the servers reach each other through `network` once they start. Requires
     /// [`KafkaOptions::preload`].
     pub async fn route_through(&self, network: &Network<ServerId>) -> Result<()> {
-        preload::write_routes(network, &Vec::from_iter(&self.servers), &self.folder).await
+        crate::links::write_routes(network, &Vec::from_iter(&self.servers), &self.folder).await
     }
 
     /// Starts one server with its existing data, unless it is already running.
@@ -333,7 +333,7 @@ impl KafkaCluster {
 
     /// Formats the directories of all servers concurrently, with a new cluster ID.
     async fn format(&self) -> Result<()> {
-        let cluster_id = crate::format::random_cluster_id().to_string();
+        let cluster_id = deployment::format::random_cluster_id().to_string();
         let formats = self.servers.iter().map(|server| {
             let line = java::format_command(&self.options, server.id, &self.folder, &cluster_id);
             async move {
@@ -387,7 +387,7 @@ impl Drop for KafkaCluster {
 async fn is_serving(server: &Server, credentials: &Credentials, brokers: &[i32]) -> bool {
     let endpoint = server.endpoint();
     match server.id.role {
-        Role::ZooKeeper => zookeeper::ensemble_role(&endpoint).await.is_some(),
+        Role::ZooKeeper => health::ensemble_role(&endpoint).await.is_some(),
         // Count an authentication error as ready: a secured controller's listener has no SASL, so
         // it rejects our login as soon as it is up.
         Role::Controller => matches!(

@@ -2,10 +2,12 @@
 //! keep Kafka's defaults.
 
 use anyhow::Result;
+use deployment::secure::{MECHANISM, SecurityFiles, scram_login};
+use health::Role;
 
 use super::{KafkaCluster, KafkaRelease};
-use crate::secure::{MECHANISM, SecurityFiles, scram_login};
-use crate::state::{Role, Server, zookeeper_ports};
+use crate::paths::ServerPaths;
+use crate::state::{Server, zookeeper_ports};
 
 /// The settings of a server, in the order in which they are written.
 pub(super) fn server_properties(

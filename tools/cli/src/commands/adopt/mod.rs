@@ -10,23 +10,24 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand};
-use cluster::secure::write_private;
 use config::directory::{ClusterId, DirectoryError};
 use config::kafka_directory::{DirectoryIdentity, Owner};
 use config::{
     Role, ServerConfig, directory, kafka_directory, kraft_directory, parse_host_port, setting,
 };
+use deployment::secure::write_private;
 use metadata_zookeeper::{HandoverReport, ZooKeeperConfig, inspect_handover};
 use serde_json::json;
 use startup::Security;
+use util::UsageError;
 use util::words::plural;
 use uuid::Uuid;
 
 use self::findings::Findings;
 use self::translation::{AddedSettings, KafkaFlavor, Properties, TranslatedConfig, list, render};
 use super::voters::parse_voter;
+use crate::AlreadyReported;
 use crate::arguments::GlobalOptions;
-use crate::{AlreadyReported, Usage};
 
 const UNPROTECTED: &str = "janus.zookeeper.allow.unprotected.credentials";
 const ZOOKEEPER_TIMEOUT_MS: u32 = 10_000;
@@ -242,7 +243,7 @@ impl Plan {
     fn properties(&self) -> Result<Properties> {
         let mut properties = read(&self.config)?;
         for setting in &self.set {
-            match setting.split_once('=').ok_or_else(|| Usage::new("--set takes KEY=VALUE"))? {
+            match setting.split_once('=').ok_or_else(|| UsageError::new("--set takes KEY=VALUE"))? {
                 (key, "") => properties.remove(key.trim()),
                 (key, value) => properties.insert(key.trim().into(), value.trim().into()),
             };
@@ -250,7 +251,7 @@ impl Plan {
         // Resolve config provider variables only in the keys that this command reads, so that the
         // new files contain no passwords.
         let mut resolved = config::providers::resolve_all(&properties, config::environment())
-            .map_err(|error| Usage::new(format!("{}: {error}", self.config.display())))?;
+            .map_err(|error| UsageError::new(format!("{}: {error}", self.config.display())))?;
         properties.extend(INTERPRETED_KEYS.iter().filter_map(|key| resolved.remove_entry(*key)));
         if is_kraft(&properties) {
             // Also resolve config provider variables in the listener lists, because the controller
@@ -258,7 +259,7 @@ impl Plan {
             let lists = ["listeners", "advertised.listeners"];
             properties.extend(lists.iter().filter_map(|key| resolved.remove_entry(*key)));
         } else if !properties.contains_key("zookeeper.connect") {
-            return Err(Usage::new(format!(
+            return Err(UsageError::new(format!(
                 "{} has neither process.roles nor zookeeper.connect; name a Kafka server's file",
                 self.config.display()
             ))
@@ -271,7 +272,7 @@ impl Plan {
 impl Prepare {
     async fn run(self, common: &GlobalOptions) -> Result<()> {
         let secret_file = common.secret_file_flag()?.ok_or_else(|| {
-            Usage::new(
+            UsageError::new(
                 "--secret-file is required; generate one with `head -c 32 /dev/urandom | base64`, and copy it to \
                  every machine",
             )
@@ -356,11 +357,11 @@ impl Prepare {
         }
     }
 
-    fn own_controller(&self) -> Result<Option<&(i32, String)>, Usage> {
+    fn own_controller(&self) -> Result<Option<&(i32, String)>, UsageError> {
         let Some(id) = self.controller else { return Ok(None) };
         match Vec::from_iter(self.controllers.iter().filter(|it| it.0 == id))[..] {
             [own] => Ok(Some(own)),
-            _ => Err(Usage::new(format!("--controllers must list controller {id} once"))),
+            _ => Err(UsageError::new(format!("--controllers must list controller {id} once"))),
         }
     }
 }
@@ -381,7 +382,7 @@ impl Undo {
         }
         let (server, security) = load_broker(&properties).await.map_err(|error| {
             let path = self.config.display();
-            Usage::new(format!(
+            UsageError::new(format!(
                 "--config must be the Janus broker's file; {path} fails with: {error}"
             ))
         })?;
@@ -390,7 +391,7 @@ impl Undo {
         let connect = self.zookeeper.as_deref();
         if let Some(adopted) = directories.iter().find(|it| kraft_directory::is_adopted(it)) {
             let path = adopted.display();
-            return Err(Usage::new(format!(
+            return Err(UsageError::new(format!(
                 "{path} was adopted from KRaft, so --config must be the Kafka server's file"
             ))
             .into());
@@ -434,9 +435,9 @@ fn log_dirs(kafka: &Properties) -> Vec<PathBuf> {
     listed.unwrap_or(vec!["/tmp/kafka-logs"]).into_iter().map(PathBuf::from).collect()
 }
 
-fn read(path: &Path) -> Result<Properties, Usage> {
+fn read(path: &Path) -> Result<Properties, UsageError> {
     config::client_properties::read(path)
-        .map_err(|error| Usage::new(format!("{}: {error}", path.display())))
+        .map_err(|error| UsageError::new(format!("{}: {error}", path.display())))
 }
 
 /// Reads the node ID and cluster ID of the directories. Fails if they disagree.
@@ -503,7 +504,9 @@ async fn inspect_ensemble(
     let ignored = broker.get("janus.zookeeper.ignored.metadata").cloned().unwrap_or_default();
     let connect = connect.or(server.settings.get(setting!("zookeeper.connect")));
     let config = ZooKeeperConfig {
-        connect: connect.ok_or_else(|| Usage::new("name the ensemble with --zookeeper"))?.into(),
+        connect: connect
+            .ok_or_else(|| UsageError::new("name the ensemble with --zookeeper"))?
+            .into(),
         session_timeout_ms: ZOOKEEPER_TIMEOUT_MS,
         controller_id: -1,
         endpoint: String::new(),

@@ -18,11 +18,11 @@ use kafka::messages::{
 use security::AclFilter;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use util::text;
 use util::words::plural;
+use util::{UsageError, text};
 
+use crate::AlreadyReported;
 use crate::arguments::GlobalOptions;
-use crate::{AlreadyReported, Usage};
 
 /// The DescribeConfigs sources of dynamic configs: topic, broker and default broker.
 const DYNAMIC_SOURCES: [i8; 3] = [1, 2, 3];
@@ -66,7 +66,7 @@ impl Verify {
         let read = |path: &PathBuf| -> Result<Snapshot> {
             serde_json::from_str(&text::read(path)?).map_err(|error| {
                 let path = path.display();
-                Usage::new(format!("{path} is not from `janus adopt verify --save`: {error}"))
+                UsageError::new(format!("{path} is not from `janus adopt verify --save`: {error}"))
                     .into()
             })
         };

@@ -5,13 +5,13 @@ use lab::experiment::{Experiment, FaultKind, Limits, WorkloadConfig};
 use lab::report::ApplicationReport;
 use lab::run::ProgressEvent;
 use lab::system::unsupported_reason;
-use util::text;
+use util::{UsageError, text};
 
 use super::show::{show_progress, verdict_to_result_with};
 use super::{ExperimentSource, Modes, Run, kafka_release};
+use crate::Inconclusive;
 use crate::commands::up::Interrupts;
 use crate::output::{Output, Table};
-use crate::{Inconclusive, Usage};
 
 impl Run {
     pub(super) async fn test_application(
@@ -27,7 +27,7 @@ impl Run {
             experiment.limits = self.experiment(source, &overrides)?.limits;
         }
         if let Some(reason) = self.unsupported_setting(source, &experiment) {
-            return Err(Usage::new(format!("cannot test an application with {reason}")).into());
+            return Err(UsageError::new(format!("cannot test an application with {reason}")).into());
         }
         let folder = self.output_directory(&format!("{}-{}", experiment.name, experiment.seed));
         let plan = self.plan(experiment, source, self.mode.unwrap_or(Modes::Raft), &folder)?;

@@ -8,11 +8,11 @@ use history::{VerdictKind, check};
 use lab::report::combine_verdicts;
 use lab::run::{read_application_history, read_history};
 use serde::Serialize;
-use util::text;
+use util::{UsageError, text};
 
 use super::show::verdict_to_result_with;
+use crate::Inconclusive;
 use crate::output::{Format, Output, print};
-use crate::{Inconclusive, Usage};
 
 #[derive(Serialize)]
 struct CheckedHistory {
@@ -101,7 +101,7 @@ fn find_histories(path: &Path) -> io::Result<Vec<PathBuf>> {
 /// exit status 1, which is reserved for violations.
 pub(super) fn verify(path: &Path, output: &Output) -> Result<()> {
     let paths = find_histories(path)
-        .map_err(|error| Usage::new(format!("cannot read {}: {error}", path.display())))?;
+        .map_err(|error| UsageError::new(format!("cannot read {}: {error}", path.display())))?;
     let mut checked = Vec::new();
     for history in paths {
         let verdict = Verdict::of(&history).map_err(|error| Inconclusive(format!("{error:#}")))?;

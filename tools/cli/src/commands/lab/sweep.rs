@@ -3,10 +3,10 @@
 use anyhow::Result;
 use lab::experiment::{Experiment, Sweep};
 use lab::report::{SweepPoint, SweepReport, write_sweep};
+use util::UsageError;
 
 use super::show::{run, verdict_to_result};
 use super::{ExperimentSource, Modes, Run};
-use crate::Usage;
 use crate::commands::up::Interrupts;
 use crate::output::{Output, Table};
 
@@ -29,7 +29,7 @@ impl Run {
         let mut fixed = self.set.iter().map(|(key, _)| (key.as_str(), true)).chain(flags);
         if fixed.any(|(key, is_fixed)| is_fixed && key == setting) {
             let reason = format!("the sweep varies {setting}, so no other flag can set it");
-            return Err(Usage::new(reason).into());
+            return Err(UsageError::new(reason).into());
         }
         if directory.join("run.json").exists()
             || (directory.join("report.json").exists() && !self.resume)
@@ -39,7 +39,7 @@ impl Run {
                  different --out",
                 directory.display()
             );
-            return Err(Usage::new(reason).into());
+            return Err(UsageError::new(reason).into());
         }
         // Build the experiment for every value first, so that an invalid value is rejected before
         // any cluster starts.

@@ -8,10 +8,10 @@ mod watch;
 
 use anyhow::{Context, Result, anyhow};
 use clap::Subcommand;
+use health::{MetadataStream, ReceivedMetadata};
 
 use super::voters::Controllers;
 use crate::arguments::GlobalOptions;
-use cluster::{MetadataStream, ReceivedMetadata};
 
 pub(super) use export::read as read_export;
 

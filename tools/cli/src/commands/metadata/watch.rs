@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
+use health::ReceivedMetadata;
 use serde::Serialize;
 
 use super::difference::Difference;
 use crate::arguments::GlobalOptions;
 use crate::commands::voters::Controllers;
 use crate::output::{Format, print};
-use cluster::ReceivedMetadata;
 
 /// The backoff before looking for the next active controller.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use cluster::Target;
+use local_cluster::Target;
 
 use super::{print_result, resolve};
 use crate::arguments::GlobalOptions;

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::Args;
-use cluster::Target;
+use local_cluster::{ServerPaths, Target};
+use util::UsageError;
 
 use super::resolve;
-use crate::Usage;
 use crate::arguments::GlobalOptions;
 use crate::output::print_exact;
 
@@ -31,9 +31,10 @@ impl Logs {
     pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let (cluster, ids) = resolve(common, &self.target).await?;
         let [id] = ids[..] else {
-            return Err(
-                Usage::new("specify a single server, for example `janus logs broker 1`").into()
-            );
+            return Err(UsageError::new(
+                "specify a single server, for example `janus logs broker 1`",
+            )
+            .into());
         };
         let path = id.log_path(cluster.data_directory());
         let context = || format!("cannot read {}", path.display());

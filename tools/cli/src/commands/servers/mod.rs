@@ -5,7 +5,8 @@ mod logs;
 mod start_and_stop;
 
 use anyhow::Result;
-use cluster::{LocalCluster, ServerId, Target};
+use health::ServerId;
+use local_cluster::{LocalCluster, Target};
 use serde_json::json;
 
 use crate::arguments::GlobalOptions;

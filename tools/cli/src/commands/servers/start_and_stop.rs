@@ -2,7 +2,8 @@
 
 use anyhow::Result;
 use clap::Args;
-use cluster::{ServerId, Target};
+use health::ServerId;
+use local_cluster::Target;
 
 use super::{print_result, resolve};
 use crate::arguments::GlobalOptions;

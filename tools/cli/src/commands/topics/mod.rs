@@ -7,8 +7,8 @@ use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use kafka::messages::metadata::MetadataResponseTopic;
 use serde_json::json;
+use util::UsageError;
 
-use crate::Usage;
 use crate::arguments::{GlobalOptions, parse_key_value};
 
 mod describe;
@@ -160,7 +160,7 @@ impl Alter {
         let changes: Vec<Change> = set.chain(unset).collect();
         if self.partitions.is_none() && changes.is_empty() {
             let reason = "nothing to change; specify --partitions, --config or --delete-config";
-            return Err(Usage::new(reason).into());
+            return Err(UsageError::new(reason).into());
         }
         let mut client = common.client().await?;
         if !changes.is_empty() {

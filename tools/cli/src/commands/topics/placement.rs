@@ -8,9 +8,9 @@ use admin_client::{Client, ElectionResults, ReplicaLayout, placement};
 use anyhow::{Result, bail};
 use clap::Args;
 use serde_json::json;
+use util::UsageError;
 use util::words::{bytes, plural};
 
-use crate::Usage;
 use crate::arguments::GlobalOptions;
 use crate::commands::reassigning::{
     Throttle, format_placement, inspect_brokers, plan_json, show_progress, warn_of_lost_racks,
@@ -61,15 +61,15 @@ struct Selection {
 }
 
 impl FromStr for Selection {
-    type Err = Usage;
+    type Err = UsageError;
 
-    fn from_str(text: &str) -> Result<Self, Usage> {
+    fn from_str(text: &str) -> Result<Self, UsageError> {
         let (topic, partitions) = text.split_once(':').map_or((text, None), |(a, b)| (a, Some(b)));
         let partitions: Result<BTreeSet<i32>, _> =
             partitions.iter().flat_map(|it| it.split(',')).map(str::parse).collect();
         match partitions {
             Ok(partitions) if !topic.is_empty() => Ok(Self { topic: topic.to_owned(), partitions }),
-            _ => Err(Usage::new("expected TOPIC or TOPIC:0,1,2")),
+            _ => Err(UsageError::new("expected TOPIC or TOPIC:0,1,2")),
         }
     }
 }

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use cluster::Network;
+use fault_injection::Network;
 use kafka::ApiKey;
 use session::{Session, SessionError};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

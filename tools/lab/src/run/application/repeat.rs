@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use application_history::event::{Event, Expectations, History};
 use application_history::{FindingKind, Progress, Proxy, Recording};
-use cluster::Role;
+use health::Role;
 use tokio::task::JoinSet;
 
 use super::clients::{InputProducer, watch_leaders};

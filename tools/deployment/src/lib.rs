@@ -1,0 +1,164 @@
+//! Generates the files for a cluster on several machines from `deployment.json`. The names in
+//! parentheses are the modules that handle each file.
+//!
+//! ```text
+//! DIR/deployment.json     the hosts, their roles, the mode and the cluster id    (description)
+//! DIR/cluster.properties  the operator's settings for all servers
+//! DIR/secret, ca.pem, ... credentials that the operator keeps                    (secure)
+//! DIR/hosts/HOST/         the files to copy to that host                         (files, plan)
+//!                start    installs the files, formats the directories and starts the servers
+//! DIR/.generated/HOST/    the same files without the operator's edits            (edits)
+//! ```
+
+mod description;
+mod edits;
+mod files;
+pub mod format;
+pub mod java;
+pub mod keys;
+mod plan;
+pub mod secure;
+#[cfg(test)]
+mod tests;
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use util::{UsageError, text};
+
+use self::secure::{
+    CertificateOptions, SecurityFiles, ZOOKEEPER_JAAS, random_secret, read_or_create, write_private,
+};
+pub use description::{Deployment, Host, InitOptions, UpdateOptions};
+use edits::SHARED_FILE;
+use plan::Plan;
+
+const MANIFEST: &str = "deployment.json";
+const INSTALL_DIRECTORY: &str = "/etc/janus";
+const CERTIFICATE_DAYS: u32 = 365;
+const SHARED_HEADER: &str = "\
+# Settings for all hosts. Each key goes to the servers that read it: brokers, controllers or both.
+# After a change, run `janus deploy update`. For example:
+#
+# log.dirs=/disk1/janus,/disk2/janus
+# log.retention.hours=720
+";
+
+/// The initial settings in a new deployment's `cluster.properties`. They are not added to an
+/// existing deployment, whose servers may run an earlier release.
+const NEW_SETTINGS: &str = "
+# Moves the replicas of a lost broker to the others.
+janus.healing.enable=true
+";
+
+impl Deployment {
+    /// Creates a deployment in `directory`, or adds hosts to it.
+    pub fn write(directory: &Path, wanted: InitOptions) -> Result<Self> {
+        let hosts = wanted.checked_hosts()?;
+        match Self::read(directory)? {
+            Some(known) => {
+                known.with_added_hosts(directory, hosts, &wanted)?.save(directory, &known)
+            }
+            None => {
+                let new = Self::new(hosts, &wanted);
+                new.write_manifest(directory)?;
+                write_private(
+                    &directory.join(SHARED_FILE),
+                    &[SHARED_HEADER, NEW_SETTINGS].concat(),
+                )?;
+                let new = new.with_credentials(directory)?;
+                new.save(directory, &new)
+            }
+        }
+    }
+
+    /// Applies `changes` to the `deployment.json` in `directory`, and updates all hosts' files.
+    pub fn update(directory: &Path, changes: UpdateOptions) -> Result<Self> {
+        let known = directory.join(MANIFEST).exists().then(|| Self::read(directory));
+        let known = known.transpose()?.flatten().ok_or_else(|| {
+            let directory = directory.display();
+            UsageError::new(format!(
+                "{directory} has no {MANIFEST}; `janus deploy init` creates one"
+            ))
+        })?;
+        known.with_changes(changes)?.save(directory, &known)
+    }
+
+    fn save(&self, directory: &Path, previous: &Self) -> Result<Self> {
+        let plan = Plan::new(directory, previous, self)?;
+        self.write_credentials(directory)?;
+        let changed_hosts = plan.apply()?;
+        for host in &self.hosts {
+            let script = directory.join("hosts").join(&host.name).join("start");
+            fs::set_permissions(&script, fs::Permissions::from_mode(0o700))
+                .with_context(|| format!("cannot make {} executable", script.display()))?;
+        }
+        if !directory.join(SHARED_FILE).exists() {
+            write_private(&directory.join(SHARED_FILE), SHARED_HEADER)?;
+        }
+        self.write_manifest(directory)?;
+        let warnings = [plan.warnings, self.redundancy_warnings()].concat();
+        Ok(Self { warnings, changed_hosts, ..self.clone() })
+    }
+
+    fn write_manifest(&self, directory: &Path) -> Result<()> {
+        write_private(&directory.join(MANIFEST), &(serde_json::to_string_pretty(self)? + "\n"))
+    }
+
+    fn with_credentials(self, directory: &Path) -> Result<Self> {
+        let logins = self.write_credentials(directory)?.map(|it| it.zookeeper_settings());
+        Ok(Self { zookeeper_logins: logins.transpose()?.unwrap_or_default(), ..self })
+    }
+
+    /// Creates any missing credentials.
+    fn write_credentials(&self, directory: &Path) -> Result<Option<SecurityFiles>> {
+        let secret = read_or_create(&directory.join("secret"), &random_secret())?;
+        let hosts = description::names(&self.hosts);
+        for host in &hosts {
+            read_or_create(&directory.join("hosts").join(host).join("secret"), &secret)?;
+        }
+        if !self.secure {
+            return Ok(None);
+        }
+        let certificates = CertificateOptions {
+            hosts: &hosts,
+            install_directory: Some(Path::new(INSTALL_DIRECTORY)),
+            days: CERTIFICATE_DAYS,
+            renew: false,
+        };
+        let security = SecurityFiles::create(directory, &certificates)?;
+        for (name, hosts) in
+            [("admin.password", &self.controller_hosts), (ZOOKEEPER_JAAS, &self.ensemble_hosts)]
+        {
+            hosts
+                .iter()
+                .try_for_each(|host| security.copy(name, &security.host_directory(host)))?;
+        }
+        Ok(Some(security))
+    }
+
+    /// Reads the deployment, or returns `None` for an empty or missing directory. Rejects a
+    /// directory with other files, which could give a new cluster the identity of an old one.
+    fn read(directory: &Path) -> Result<Option<Self>> {
+        let path = directory.join(MANIFEST);
+        if path.exists() {
+            let corrupt = || format!("{} is corrupt", path.display());
+            let parsed: Self = serde_json::from_str(&text::read(&path)?).with_context(corrupt)?;
+            return parsed
+                .validate_loaded()
+                .with_context(corrupt)?
+                .with_credentials(directory)
+                .map(Some);
+        }
+        if fs::read_dir(directory).is_ok_and(|mut it| it.next().is_some()) {
+            let reason = format!(
+                "{} is not empty and has no {MANIFEST}; choose a new directory",
+                directory.display()
+            );
+            return Err(UsageError::new(reason).into());
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,243 @@
+//! Computes all file changes of a deployment before writing any of them.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use config::{PropertiesFile, Settings};
+use health::Role;
+use util::words::list;
+use util::{UsageError, text};
+
+use crate::description::Deployment;
+use crate::edits::{self, IDENTITY, MergedFile, SHARED_FILE, TOPOLOGY};
+use crate::keys::applies;
+use crate::secure::write_private;
+
+/// The directory of baselines: each file as it was last generated, without operator edits.
+const BASELINES: &str = ".generated";
+const SERVER_FILES: [(Role, &str); 2] =
+    [(Role::Broker, "broker.properties"), (Role::Controller, "controller.properties")];
+
+pub(crate) struct Plan<'a> {
+    directory: &'a Path,
+    previous: &'a Deployment,
+    next: &'a Deployment,
+    shared: PropertiesFile,
+    /// The paths and contents to write, in order. `None` removes the file. Each host file is
+    /// written before its copy in `.generated` (the record of what was last generated), so that an
+    /// interrupted run can be repeated.
+    writes: Vec<(PathBuf, Option<String>)>,
+    pub warnings: Vec<String>,
+}
+
+impl<'a> Plan<'a> {
+    pub(crate) fn new(
+        directory: &'a Path,
+        previous: &'a Deployment,
+        next: &'a Deployment,
+    ) -> Result<Self> {
+        let (shared, warnings) = read_shared(&directory.join(SHARED_FILE))?;
+        let mut plan = Self { directory, previous, next, shared, writes: Vec::new(), warnings };
+        for (role, name) in SERVER_FILES {
+            plan.plan_server_files(role, name)?;
+        }
+        for index in 0..next.hosts.len() {
+            plan.plan_other_files(index)?;
+        }
+        Ok(plan)
+    }
+
+    /// Writes the planned files, and returns the hosts whose files changed.
+    pub(crate) fn apply(&self) -> Result<Vec<String>> {
+        for (path, text) in &self.writes {
+            match text {
+                Some(text) => write_private(path, text)?,
+                None => fs::remove_file(path)
+                    .with_context(|| format!("cannot remove {}", path.display()))?,
+            }
+        }
+        let changed = self.next.hosts.iter().enumerate().filter(|(index, _)| {
+            let own = self.path("hosts", *index, "");
+            self.writes.iter().any(|(path, _)| path.starts_with(&own))
+        });
+        Ok(changed.map(|(_, host)| host.name.clone()).collect())
+    }
+
+    fn plan_server_files(&mut self, role: Role, name: &str) -> Result<()> {
+        let (next, mut existing, mut new) = (self.next, Vec::new(), Vec::new());
+        for (index, host) in next.hosts.iter().enumerate() {
+            let Some(template) = next.file(index, name) else { continue };
+            let (path, generated) =
+                (self.path("hosts", index, name), self.generate(role, &template)?);
+            let Some(text) = read(&path)? else {
+                new.push((index, generated));
+                continue;
+            };
+            let before = parse(&path, &text)?;
+            if before.get("node.id").or(before.get("broker.id")).is_none() {
+                self.warnings.push(format!("{} was skipped: it has no node.id", path.display()));
+                continue;
+            }
+            let baseline = PropertiesFile::parse(&self.baseline(index, name)?.unwrap_or(template))?;
+            let mut file = before.clone();
+            edits::merge(&mut file, &baseline, &generated, &self.shared);
+            if file != before {
+                self.write_server_file(&path, &file)?;
+            }
+            self.set_baseline(index, name, generated.to_string())?;
+            let merged = MergedFile { host: &host.name, file, generated };
+            merged.check_units(&self.shared)?;
+            let overrides = merged.overrides(&self.shared);
+            if !overrides.is_empty() {
+                let (path, keys) = (path.display(), list(overrides));
+                self.warnings.push(format!("{path} keeps its own {keys}, not the deployment's"));
+            }
+            existing.push(merged);
+        }
+        for (index, generated) in new {
+            let (path, mut file) = (self.path("hosts", index, name), generated.clone());
+            let omitted = edits::inherit_edits(&mut file, &existing, &self.shared)?;
+            if !omitted.is_empty() {
+                let (path, keys) = (path.display(), list(omitted));
+                self.warnings.push(format!("check {path}: other hosts have their own {keys}"));
+            }
+            self.write_server_file(&path, &file)?;
+            self.set_baseline(index, name, generated.to_string())?;
+        }
+        Ok(())
+    }
+
+    /// Adds to `template` the settings in `cluster.properties` that apply to this server role.
+    fn generate(&self, role: Role, template: &str) -> Result<PropertiesFile> {
+        let mut file = PropertiesFile::parse(template)?;
+        for key in self.shared.keys() {
+            let is_read = match config::server_key(key) {
+                Some(_) => applies(key, role),
+                None if key.starts_with("listener.name.metrics.")
+                    || key.starts_with("config.providers.") =>
+                {
+                    true
+                }
+                None => key.starts_with("listener.name.controller.") == (role == Role::Controller),
+            };
+            if is_read {
+                file.copy_key(key, &self.shared);
+            }
+        }
+        Ok(file)
+    }
+
+    fn write_server_file(&mut self, path: &Path, file: &PropertiesFile) -> Result<()> {
+        let text = file.to_string();
+        Settings::from_text(&text, &path.display().to_string(), &[]).map_err(|errors| {
+            UsageError::new(format!(
+                "nothing was written, because a file would be invalid: {errors}"
+            ))
+        })?;
+        self.writes.push((path.to_owned(), Some(text)));
+        Ok(())
+    }
+
+    fn plan_other_files(&mut self, index: usize) -> Result<()> {
+        let files = self.next.files(index).into_iter();
+        for (name, generated) in files.filter(|it| SERVER_FILES.iter().all(|own| own.1 != it.0)) {
+            let (path, baseline) = (self.path("hosts", index, name), self.baseline(index, name)?);
+            let text = match read(&path)? {
+                Some(own) if own == generated => None,
+                // Back up and replace a script that has no copy in the `.generated` directory,
+                // because an earlier release wrote it.
+                Some(own)
+                    if ["start", "find-zookeeper"].contains(&name)
+                        && !self.path(BASELINES, index, name).exists() =>
+                {
+                    self.plan_backup(index, name, own);
+                    Some(generated.clone())
+                }
+                Some(own) if Some(&own) == baseline.as_ref() => Some(generated.clone()),
+                Some(_) if Some(&generated) == baseline.as_ref() => None,
+                Some(own) if name == "zoo.cfg" => {
+                    let (mut file, none) = (parse(&path, &own)?, PropertiesFile::default());
+                    let baseline = PropertiesFile::parse(&baseline.unwrap_or_default())?;
+                    edits::merge(&mut file, &baseline, &PropertiesFile::parse(&generated)?, &none);
+                    Some(file.to_string())
+                }
+                Some(_) => {
+                    let path = path.display();
+                    self.warnings
+                        .push(format!("{path} is edited; delete it to get the new version"));
+                    continue;
+                }
+                None => Some(generated.clone()),
+            };
+            self.writes.extend(text.map(|text| (path, Some(text))));
+            self.set_baseline(index, name, generated)?;
+        }
+        for (name, _) in self.previous.files(index) {
+            let path = self.path("hosts", index, name);
+            if self.next.file(index, name).is_none()
+                && let Some(own) = read(&path)?
+            {
+                if Some(&own) != self.baseline(index, name)?.as_ref() {
+                    self.plan_backup(index, name, own);
+                }
+                self.writes.push((path, None));
+            }
+        }
+        Ok(())
+    }
+
+    /// Plans a backup, `NAME.old`, of a file that the operator may have edited.
+    fn plan_backup(&mut self, index: usize, name: &str, text: String) {
+        let path = self.path("hosts", index, &format!("{name}.old"));
+        self.warnings.push(format!("the previous {name} is now {}", path.display()));
+        self.writes.push((path, Some(text)));
+    }
+
+    /// The text that was last generated for a file. Release 0.2.0 did not store it, so for that
+    /// release it is regenerated from `deployment.json`.
+    fn baseline(&self, index: usize, name: &str) -> Result<Option<String>> {
+        Ok(read(&self.path(BASELINES, index, name))?.or_else(|| self.previous.file(index, name)))
+    }
+
+    fn set_baseline(&mut self, index: usize, name: &str, text: String) -> Result<()> {
+        let path = self.path(BASELINES, index, name);
+        if read(&path)?.as_ref() != Some(&text) {
+            self.writes.push((path, Some(text)));
+        }
+        Ok(())
+    }
+
+    fn path(&self, tree: &str, index: usize, name: &str) -> PathBuf {
+        self.directory.join(tree).join(&self.next.hosts[index].name).join(name)
+    }
+}
+
+/// Reads `cluster.properties`, the settings for all servers. Also returns warnings about them.
+fn read_shared(path: &Path) -> Result<(PropertiesFile, Vec<String>)> {
+    let text = read(path)?.unwrap_or_default();
+    let (shared, name) = (parse(path, &text)?, path.display().to_string());
+    for key in shared.keys() {
+        let is_per_server = IDENTITY.contains(&key)
+            || ["listeners", "janus.metrics.listener", "process.roles"].contains(&key);
+        let advice = match TOPOLOGY.contains(&key) {
+            true => "use the flags of `janus deploy update`",
+            false if is_per_server => "set it in the files under hosts",
+            false if key == "log.dir" => "use log.dirs",
+            false => continue,
+        };
+        return Err(UsageError::new(format!("{name}: {key} cannot be shared; {advice}")).into());
+    }
+    let settings = Settings::from_text(&text, &name, &["node.id=1".to_owned()]);
+    let settings = settings.map_err(|errors| UsageError::new(errors.to_string()))?;
+    Ok((shared, settings.warnings().to_vec()))
+}
+
+fn parse(path: &Path, text: &str) -> Result<PropertiesFile, UsageError> {
+    PropertiesFile::parse(text)
+        .map_err(|error| UsageError::new(format!("{}: {error}", path.display())))
+}
+
+fn read(path: &Path) -> Result<Option<String>> {
+    Ok(path.exists().then(|| text::read(path)).transpose()?)
+}

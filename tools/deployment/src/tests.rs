@@ -1,0 +1,282 @@
+//! Tests of the generated deployment.
+
+use config::{Role, ServerConfig};
+use health::Mode;
+
+use super::*;
+
+fn init_options(hosts: &str, mode: Option<Mode>, secure: bool) -> InitOptions {
+    InitOptions {
+        hosts: hosts.split(',').map(Into::into).collect(),
+        racks: Vec::new(),
+        mode,
+        secure,
+    }
+}
+
+#[test]
+fn every_server_accepts_its_file_without_a_warning() {
+    for (mode, secure) in
+        [Mode::Raft, Mode::ZooKeeper].into_iter().flat_map(|it| [(it, false), (it, true)])
+    {
+        let directory = tempfile::tempdir().unwrap();
+        Deployment::write(
+            directory.path(),
+            init_options("a,2001:db8::2,192.0.2.3", Some(mode), secure),
+        )
+        .unwrap();
+        let own = directory.path().join("hosts/2001:db8::2");
+        let secret = [format!("janus.cluster.secret.file={}", own.join("secret").display())];
+        for (role, name, id) in [(Role::Broker, "broker", 2), (Role::Controller, "controller", 102)]
+        {
+            let path = own.join(format!("{name}.properties"));
+            let server = ServerConfig::load(role, &path, &secret, std::iter::empty()).unwrap();
+            assert_eq!(server.settings.warnings(), [""; 0]);
+            assert_eq!(server.settings.node_id(), id);
+            assert_eq!(server.listeners.listeners[0].advertised_host, "2001:db8::2");
+        }
+    }
+}
+
+#[test]
+fn a_second_run_only_adds_hosts_and_another_directory_is_another_cluster() {
+    let (one, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let read = |name: &str| fs::read_to_string(one.path().join(name)).unwrap();
+    let first = Deployment::write(one.path(), init_options("a,b,c", None, true)).unwrap();
+    fs::write(one.path().join("hosts/a/broker.properties"), "edited").unwrap();
+    Deployment::write(one.path(), init_options("a,b,c,d", None, false)).unwrap();
+    assert_eq!(read("hosts/a/broker.properties"), "edited");
+    assert_eq!(read("hosts/d/cluster-id").trim(), first.cluster_id);
+    assert_eq!(read("hosts/d/secret"), read("hosts/a/secret"));
+    assert!(read("hosts/d/broker.properties").contains("CLIENT://d:9092"));
+    assert!(!one.path().join("hosts/d/controller.properties").exists());
+    for wrong in [
+        init_options("d", None, false),
+        init_options("b,a,c,d", None, false),
+        init_options("a,b,c,d", Some(Mode::ZooKeeper), false),
+    ] {
+        assert!(Deployment::write(one.path(), wrong).unwrap_err().is::<UsageError>());
+    }
+    let second = Deployment::write(other.path(), init_options("a,b,c", None, false)).unwrap();
+    assert_ne!(second.cluster_id, first.cluster_id);
+}
+
+#[test]
+fn invalid_hosts_write_nothing() {
+    let directory = tempfile::tempdir().unwrap();
+    for hosts in ["a,A,b", "a:9092", "a,,b", "../a", "localhost,b,c", "0.0.0.0"] {
+        let error =
+            Deployment::write(directory.path(), init_options(hosts, None, false)).unwrap_err();
+        assert!(error.is::<UsageError>(), "{hosts}");
+    }
+    assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
+}
+
+struct DeploymentDirectory(tempfile::TempDir);
+
+impl DeploymentDirectory {
+    fn new(hosts: &str, mode: Mode) -> Self {
+        let files = Self(tempfile::tempdir().unwrap());
+        Deployment::write(files.0.path(), init_options(hosts, Some(mode), true)).unwrap();
+        files
+    }
+
+    /// Makes the deployment look like one from release 0.2.0, by removing the newer files and
+    /// manifest keys.
+    fn downgraded(self) -> Self {
+        self.write(SHARED_FILE, "");
+        self.update(UpdateOptions::default()).unwrap();
+        let mut manifest: serde_json::Value = serde_json::from_str(&self.read(MANIFEST)).unwrap();
+        let released = ["cluster_id", "mode", "secure", "controllers", "hosts"];
+        manifest.as_object_mut().unwrap().retain(|key, _| released.contains(&key.as_str()));
+        self.write(MANIFEST, &manifest.to_string());
+        self.write("hosts/a/start", "the old script");
+        fs::remove_dir_all(self.0.path().join(".generated")).unwrap();
+        fs::remove_file(self.0.path().join(SHARED_FILE)).unwrap();
+        self
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.0.path().join(name)).unwrap_or_default()
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        fs::write(self.0.path().join(name), text).unwrap();
+    }
+
+    fn append(&self, server: &str, line: &str) {
+        let name = format!("hosts/{server}.properties");
+        self.write(&name, &format!("{}{line}\n", self.read(&name)));
+    }
+
+    /// Reads a setting of a server. Empty if the key or the file is missing.
+    fn get(&self, server: &str, key: &str) -> String {
+        let file = config::PropertiesFile::parse(&self.read(&format!("hosts/{server}.properties")));
+        file.unwrap().get(key).unwrap_or_default().to_owned()
+    }
+
+    fn extend(&self, hosts: &str) -> Result<Deployment> {
+        Deployment::write(self.0.path(), init_options(hosts, None, false))
+    }
+
+    fn update(&self, changes: UpdateOptions) -> Result<Deployment> {
+        Deployment::update(self.0.path(), changes)
+    }
+}
+
+const RETENTION: &str = "log.retention.hours";
+
+fn hosts(names: &str) -> Option<Vec<String>> {
+    Some(names.split(',').map(Into::into).collect())
+}
+
+#[test]
+fn a_new_host_gets_the_edits_that_all_hosts_share() {
+    for files in [
+        DeploymentDirectory::new("a,b,c", Mode::Raft),
+        DeploymentDirectory::new("a,b,c", Mode::ZooKeeper).downgraded(),
+    ] {
+        for server in ["a/broker", "b/broker", "c/broker"] {
+            files.append(server, "# Keep everything.\nlog.retention.hours = -1");
+        }
+        files.append("b/broker", "num.io.threads=2");
+        let before = files.read("hosts/b/broker.properties");
+        let warnings = files.extend("a,b,c,d").unwrap().warnings;
+        assert_eq!(files.get("d/broker", RETENTION), "-1");
+        assert_eq!(files.get("d/broker", "num.io.threads"), "");
+        assert!(warnings[0].ends_with("have their own num.io.threads"), "{warnings:?}");
+        assert_eq!(files.read("hosts/b/broker.properties"), before);
+        assert_eq!(files.read("hosts/a/start"), files.read("hosts/d/start"));
+        files.extend("a,b,c,d,e").unwrap();
+        assert_eq!(files.get("e/broker", RETENTION), "-1");
+    }
+}
+
+#[test]
+fn no_host_is_added_while_its_retention_is_ambiguous() {
+    let files = DeploymentDirectory::new("a,b,c", Mode::Raft);
+    files.append("b/broker", "log.retention.hours=-1");
+    let error = files.extend("a,b,c,d").unwrap_err().to_string();
+    assert!(error.contains("disagree on log.retention.hours, which is edited for b"), "{error}");
+    assert!(!files.0.path().join("hosts/d").exists());
+    files.write(SHARED_FILE, "log.retention.hours=720");
+    let warnings = files.extend("a,b,c,d").unwrap().warnings;
+    let found = ["a/broker", "b/broker", "d/broker"].map(|it| files.get(it, RETENTION));
+    assert_eq!(found, ["720", "-1", "720"]);
+    assert!(warnings[0].contains("b/broker.properties keeps its own log.retention.hours"));
+}
+
+#[test]
+fn shared_settings_reach_the_roles_that_read_them_and_can_be_removed() {
+    let files = DeploymentDirectory::new("a,b,c", Mode::Raft);
+    let (initial, before) = (files.read(SHARED_FILE), files.read("hosts/c/broker.properties"));
+    assert_eq!(
+        ["c/broker", "c/controller"].map(|it| files.get(it, "janus.healing.enable")),
+        ["true"; 2]
+    );
+    files.write(SHARED_FILE, "log.dirs=/data\ndelete.topic.enable=false\n");
+    assert_eq!(files.update(UpdateOptions::default()).unwrap().changed_hosts, ["a", "b", "c"]);
+    let both = |key| ["c/broker", "c/controller"].map(|it| files.get(it, key));
+    assert_eq!(both("log.dirs"), ["/data", "/var/lib/janus/controller"]);
+    assert_eq!(both("delete.topic.enable"), ["false"; 2]);
+    assert_eq!(files.update(UpdateOptions::default()).unwrap().changed_hosts, [""; 0]);
+    for wrong in
+        ["log.retention.hour=1", "node.id=7", "zookeeper.connect=a:1", "min.insync.replicas=4"]
+    {
+        files.write(SHARED_FILE, wrong);
+        assert!(files.update(UpdateOptions::default()).unwrap_err().is::<UsageError>(), "{wrong}");
+        assert_eq!(files.get("a/broker", "log.dirs"), "/data");
+    }
+    files.write(SHARED_FILE, &initial);
+    files.update(UpdateOptions::default()).unwrap();
+    assert_eq!(files.read("hosts/c/broker.properties"), before);
+}
+
+#[test]
+fn all_files_follow_a_change_of_the_controllers() {
+    let files = DeploymentDirectory::new("a,b,c,d", Mode::Raft).downgraded();
+    for server in ["a/controller", "b/controller", "c/controller"] {
+        files.append(server, "num.partitions=6");
+    }
+    let change = |names| {
+        files.update(UpdateOptions { controller_hosts: hosts(names), ..UpdateOptions::default() })
+    };
+    for wrong in ["d", "b,c,x", "b,c,c"] {
+        assert!(change(wrong).unwrap_err().is::<UsageError>(), "{wrong}");
+    }
+    change("d,b,c").unwrap();
+    assert_eq!(files.get("d/controller", "janus.healing.enable"), "");
+    files.extend("a,b,c,d,e").unwrap();
+    for server in ["a/broker", "b/controller", "d/controller", "e/broker"] {
+        assert_eq!(
+            files.get(server, "controller.quorum.bootstrap.servers"),
+            "b:9093,c:9093,d:9093"
+        );
+    }
+    assert_eq!(["node.id", "num.partitions"].map(|it| files.get("d/controller", it)), ["104", "6"]);
+    assert_eq!(files.read("hosts/a/controller.properties"), "");
+    assert!(files.read("hosts/a/controller.properties.old").contains("num.partitions=6"));
+}
+
+#[test]
+fn a_raft_deployment_gets_an_ensemble_and_follows_both_switches() {
+    let files = DeploymentDirectory::new("a,b,c", Mode::Raft);
+    let switch =
+        |mode| files.update(UpdateOptions { mode: Some(mode), ..UpdateOptions::default() });
+    let ensemble = |names| {
+        files.update(UpdateOptions { ensemble_hosts: hosts(names), ..UpdateOptions::default() })
+    };
+    let store = || {
+        ["controller.quorum.voters", "zookeeper.connect"].map(|it| files.get("b/controller", it))
+    };
+    let raft = store();
+    assert!(switch(Mode::ZooKeeper).unwrap_err().is::<UsageError>());
+    ensemble("a,b,c").unwrap();
+    assert_eq!(store(), raft);
+    assert!(files.read("hosts/c/zoo.cfg").contains("server.3=c:2888:3888"));
+    assert!(files.read("hosts/c/zookeeper-jaas.conf").contains("user_janus"));
+    assert!(files.read("hosts/c/zoo.cfg").contains("quorum.auth.enableSasl=true"));
+    switch(Mode::ZooKeeper).unwrap();
+    assert_eq!(store(), ["", "a:2181,b:2181,c:2181/janus"]);
+    assert!(ensemble("a").unwrap_err().is::<UsageError>());
+    switch(Mode::Raft).unwrap();
+    assert_eq!(store(), raft);
+}
+
+#[test]
+fn controllers_are_spread_over_racks_or_the_critical_rack_is_named() {
+    let write = |racks| {
+        let racks = hosts(racks).unwrap();
+        let wanted = InitOptions {
+            racks,
+            ..init_options("h1,h2,h3,h4,h5,h6", Some(Mode::ZooKeeper), false)
+        };
+        Deployment::write(tempfile::tempdir().unwrap().path(), wanted).unwrap()
+    };
+    let spread = write("a,a,b,b,c,c");
+    assert_eq!(spread.voters(), "101@h1:9093,103@h3:9093,105@h5:9093");
+    assert_eq!(spread.ensemble_hosts, ["h1", "h3", "h5"]);
+    assert_eq!(spread.warnings, [""; 0]);
+    assert!(write("a,a,a,b,b,b").warnings[0].starts_with("rack a has 2 of the 3 controllers"));
+}
+
+#[test]
+fn a_shared_setting_does_not_override_an_edit_by_its_unit() {
+    let files = DeploymentDirectory::new("a,b,c", Mode::Raft);
+    files.append("b/broker", "log.retention.hours=-1");
+    files.write(SHARED_FILE, "log.retention.ms=1000");
+    let error = files.update(UpdateOptions::default()).unwrap_err().to_string();
+    assert!(error.contains("host b sets log.retention.hours"), "{error}");
+    assert_eq!(files.get("b/broker", "log.retention.ms"), "");
+}
+
+#[test]
+fn edited_controller_addresses_survive_a_change_of_the_controllers() {
+    let (files, name) =
+        (DeploymentDirectory::new("a,b,c,d", Mode::Raft), "hosts/b/broker.properties");
+    files.write(name, &files.read(name).replace(":9093", ":19093"));
+    let changes = UpdateOptions { controller_hosts: hosts("d,b,c"), ..UpdateOptions::default() };
+    let warnings = files.update(changes).unwrap().warnings.concat();
+    assert!(warnings.contains("keeps its own controller.quorum.bootstrap.servers"), "{warnings}");
+    assert!(files.read(name).contains("c:19093"));
+}
