@@ -9,6 +9,8 @@
 //!                start    installs the files, formats the directories and starts the servers
 //! DIR/.generated/HOST/    the same files without the operator's edits            (edits)
 //! ```
+//!
+//! Local clusters share [`secure`], [`format`](mod@format), [`java`] and [`keys`] with deployments.
 
 mod description;
 mod edits;

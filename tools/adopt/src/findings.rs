@@ -10,15 +10,23 @@ use metadata_kraft::KraftMetadata;
 use metadata_zookeeper::HandoverReport;
 use partition_log::{PartitionDirectory, checkpoint, find_legacy_segment};
 use security::{AclBinding, Operation, Permission, ResourceType};
-use serde::Serialize;
 use util::words::plural;
 
-use super::translation::{KafkaFlavor, Properties, TranslatedConfig};
+use crate::translation::{KafkaFlavor, Properties, TranslatedConfig};
 
-#[derive(Debug, Default, Serialize)]
-pub(super) struct Findings {
-    pub(super) blockers: Vec<String>,
-    pub(super) warnings: Vec<String>,
+#[derive(Debug, Default)]
+pub(crate) struct Findings {
+    pub(crate) blockers: Vec<String>,
+    pub(crate) warnings: Vec<String>,
+}
+
+/// The outcome of a step. Nothing was changed if there is a blocker.
+#[derive(Debug)]
+pub struct Report {
+    pub blockers: Vec<String>,
+    pub warnings: Vec<String>,
+    /// One line that says what was done, or can be done.
+    pub summary: String,
 }
 
 /// Summarizes the matching partitions as "N partitions, such as X". `None` if there are none.
@@ -41,13 +49,20 @@ fn allows_deleting_all_topics(acl: &AclBinding) -> bool {
         && matches!(acl.entry.operation, Operation::All | Operation::Delete)
 }
 
-pub(super) fn is_kafka_3(metadata: &KraftMetadata) -> bool {
+pub(crate) fn is_kafka_3(metadata: &KraftMetadata) -> bool {
     const KAFKA_4_0_IV0: i16 = 22;
     level_of(&metadata.features, METADATA_VERSION) < KAFKA_4_0_IV0
 }
 
 impl Findings {
-    pub(super) fn check_node_id(&mut self, kafka: &Properties, key: &str, found: i32) {
+    /// `success` gives the summary if there is no blocker.
+    pub(crate) fn report(&self, success: impl FnOnce() -> String) -> Report {
+        let summary =
+            if self.blockers.is_empty() { success() } else { "nothing was changed".into() };
+        Report { blockers: self.blockers.clone(), warnings: self.warnings.clone(), summary }
+    }
+
+    pub(crate) fn check_node_id(&mut self, kafka: &Properties, key: &str, found: i32) {
         let configured = kafka.get(key).and_then(|it| it.parse::<i32>().ok());
         if let Some(id) = configured.filter(|it| *it >= 0 && *it != found) {
             self.blockers.push(format!("{key} is {id}, but log.dirs belongs to broker {found}"));
@@ -56,7 +71,7 @@ impl Findings {
 
     /// Blocks the migration if the broker's address comes from deprecated keys such as `port` and
     /// `host.name`. Kafka 2.8 falls back to these keys, but Janus ignores them.
-    pub(super) fn check_legacy_address(&mut self, kafka: &Properties) {
+    pub(crate) fn check_legacy_address(&mut self, kafka: &Properties) {
         for (old, default, new) in [
             ("port", "9092", "listeners"),
             ("host.name", "", "listeners"),
@@ -71,7 +86,7 @@ impl Findings {
         }
     }
 
-    pub(super) fn check_translation(&mut self, translation: &TranslatedConfig) {
+    pub(crate) fn check_translation(&mut self, translation: &TranslatedConfig) {
         if !translation.dropped.is_empty() {
             let keys = translation.dropped.join(", ");
             self.warnings.push(format!("these keys have no effect and are left out: {keys}"));
@@ -80,7 +95,7 @@ impl Findings {
 
     /// Warns of the changes that clients and tools will see after the move to Janus. The warnings
     /// are generic, because the affected clients cannot be identified.
-    pub(super) fn warn_of_client_changes(&mut self, source: KafkaFlavor) {
+    pub(crate) fn warn_of_client_changes(&mut self, source: KafkaFlavor) {
         if source != KafkaFlavor::Kraft4 {
             self.warnings.push(
                 "clients will lose the old request versions that Kafka 4 removed (KIP-896), such as Produce below 3, \
@@ -98,7 +113,7 @@ impl Findings {
         self.warnings.push(format!("tools will lose {lost}; see docs/reference/compatibility.md"));
     }
 
-    pub(super) fn check_kraft(&mut self, metadata: &KraftMetadata, has_authorizer: bool) {
+    pub(crate) fn check_kraft(&mut self, metadata: &KraftMetadata, has_authorizer: bool) {
         let image = &metadata.image;
         for what in &metadata.unsupported {
             self.blockers
@@ -129,14 +144,14 @@ impl Findings {
 
     /// Blocks the migration if any replica is out of sync. Call this only for a running cluster,
     /// because ISRs shrink while a cluster shuts down.
-    pub(super) fn check_replicas_in_sync(&mut self, image: &ClusterImage) {
+    pub(crate) fn check_replicas_in_sync(&mut self, image: &ClusterImage) {
         if let Some(behind) = summarize_partitions(image, |it| it.isr.len() < it.replicas.len()) {
             self.blockers
                 .push(format!("replicas are out of sync ({behind}); wait until they catch up"));
         }
     }
 
-    pub(super) fn check_ensemble_for_janus(
+    pub(crate) fn check_ensemble_for_janus(
         &mut self,
         handover: &HandoverReport,
         has_authorizer: bool,
@@ -213,7 +228,7 @@ impl Findings {
         }
     }
 
-    pub(super) fn check_ensemble_for_kafka(&mut self, handover: &HandoverReport) {
+    pub(crate) fn check_ensemble_for_kafka(&mut self, handover: &HandoverReport) {
         let image = &handover.image;
         if handover.was_left {
             self.blockers.push(
@@ -280,7 +295,7 @@ impl Findings {
     }
 
     /// Checks the files in a log directory. `is_stopped` means that no server should be using it.
-    pub(super) fn check_directory(&mut self, directory: &Path, is_stopped: bool) {
+    pub(crate) fn check_directory(&mut self, directory: &Path, is_stopped: bool) {
         let entries = match std::fs::read_dir(directory) {
             Ok(entries) => entries.flatten(),
             Err(error) => {

@@ -13,10 +13,12 @@ use metadata_kraft::{KraftMetadata, PartialTailPolicy};
 use util::atomic_file;
 use util::words::plural;
 
-use super::findings::{Findings, is_kafka_3};
-use super::translation::{AddedSettings, KafkaFlavor, Properties, TranslatedConfig, list, render};
-use super::{Prepare, check_unused, inventory, load, load_broker, log_dirs, read_identity, report};
-use crate::arguments::GlobalOptions;
+use crate::checks::{check_unused, load, load_broker, read_identity};
+use crate::findings::{Findings, Report, is_kafka_3};
+use crate::inventory;
+use crate::kafka_config::log_dirs;
+use crate::target::Target;
+use crate::translation::{AddedSettings, KafkaFlavor, Properties, TranslatedConfig, list, render};
 
 /// The names of the checkpoint files of a Janus broker and of a Janus controller. If either file
 /// exists, a Janus broker has already started, and a rollback to KRaft is no longer possible.
@@ -26,7 +28,7 @@ const WAY_BACK: &str =
     "`janus adopt undo` returns to Kafka only until the first Janus broker starts";
 
 /// A Kafka broker, controller or both.
-pub(super) struct Node {
+pub(crate) struct Node {
     kafka: Properties,
     identity: DirectoryIdentity,
     /// The broker's log directories. Empty for a controller-only node.
@@ -44,7 +46,7 @@ struct ExaminedNode {
 }
 
 impl Node {
-    pub(super) fn new(kafka: Properties) -> Result<Self> {
+    pub(crate) fn new(kafka: Properties) -> Result<Self> {
         let mut log_dirs = log_dirs(&kafka);
         let first = kafka.get("metadata.log.dir").map_or(log_dirs[0].clone(), PathBuf::from);
         if !list(&kafka, "process.roles").contains(&"broker") {
@@ -56,15 +58,14 @@ impl Node {
         Ok(Self { kafka, identity, log_dirs, directories })
     }
 
-    pub(super) async fn plan(
+    pub(crate) async fn plan(
         &self,
-        common: &GlobalOptions,
         controllers: &[(i32, String)],
         secret_file: &Path,
-    ) -> Result<()> {
+    ) -> Result<Report> {
         let mut findings = Findings::default();
         let examined = self.examine(controllers, secret_file, &mut findings).await;
-        report(common, &findings, || {
+        Ok(findings.report(|| {
             let image = examined.map(|it| it.metadata.image).unwrap_or_default();
             format!(
                 "node {} of cluster {} can be adopted, with {} and {}",
@@ -73,34 +74,28 @@ impl Node {
                 plural(image.topics.len(), "topic"),
                 plural(image.partitions.len(), "partition"),
             )
-        })
+        }))
     }
 
-    pub(super) async fn prepare(
-        &self,
-        common: &GlobalOptions,
-        options: &Prepare,
-        secret_file: &Path,
-    ) -> Result<()> {
+    pub(crate) async fn prepare(&self, target: &Target) -> Result<Report> {
         let mut findings = Findings::default();
         check_unused(&self.directories, &mut findings);
         let Some(ExaminedNode { metadata, translation, ports }) =
-            self.examine(&options.controllers, secret_file, &mut findings).await
+            self.examine(&target.controllers, &target.secret_file, &mut findings).await
         else {
-            return report(common, &findings, String::new);
+            return Ok(findings.report(String::new));
         };
-        self.check_controllers(options, &metadata, &mut findings);
+        self.check_controllers(target, &metadata, &mut findings);
         let broker = (!self.log_dirs.is_empty()).then(|| render(&translation.broker_properties()));
-        let files =
-            options.files(broker, &translation, &self.directories, &ports, &mut findings)?;
+        let files = target.files(broker, &translation, &self.directories, &ports, &mut findings)?;
         let cluster_id = self.identity.cluster_id;
         let copy = frame::encode(&AdoptedMetadata::new(
             cluster_id.to_string(),
             metadata.end,
             &metadata.image,
         ));
-        let controller_dir = std::path::absolute(&options.controller_dir)?;
-        let controller_dir = options.controller.map(|_| controller_dir.as_path());
+        let controller_dir = std::path::absolute(&target.controller_dir)?;
+        let controller_dir = target.controller.map(|_| controller_dir.as_path());
         if let Some(directory) = controller_dir.filter(|it| !is_unused_or_has_copy(it, &copy)) {
             findings.blockers.push(format!(
                 "{} has the files of another controller or an earlier attempt; move them aside",
@@ -109,7 +104,7 @@ impl Node {
         }
         if findings.blockers.is_empty() {
             files.write()?;
-            options.format_controller(cluster_id)?;
+            target.format_controller(cluster_id)?;
             // Make the directories unusable for Kafka before writing the copy of its metadata, so
             // that Kafka cannot start again and make the copy stale.
             for directory in &self.directories {
@@ -120,12 +115,11 @@ impl Node {
                     .with_context(|| format!("cannot write {}", path.display()))?;
             }
         }
-        report(common, &findings, || {
-            format!("node {} is ready for Janus; wrote {files}", self.identity.node_id)
-        })
+        Ok(findings
+            .report(|| format!("node {} is ready for Janus; wrote {files}", self.identity.node_id)))
     }
 
-    pub(super) fn undo(&self, common: &GlobalOptions, dry_run: bool) -> Result<()> {
+    pub(crate) fn undo(&self, dry_run: bool) -> Result<Report> {
         let mut findings = Findings::default();
         let controller_dir = kraft_directory::controller_directory(&self.directories[0]);
         if !dry_run {
@@ -148,10 +142,10 @@ impl Node {
             }
             self.directories.iter().rev().try_for_each(|it| kraft_directory::restore(it))?;
         }
-        report(common, &findings, || match dry_run {
+        Ok(findings.report(|| match dry_run {
             true => format!("node {} can return to Apache Kafka", self.identity.node_id),
             false => format!("node {} is ready for Apache Kafka", self.identity.node_id),
-        })
+        }))
     }
 
     /// Explains why Kafka's metadata is outdated, if a Janus broker has started.
@@ -231,7 +225,7 @@ impl Node {
     /// majority is sure to have every committed record.
     fn check_controllers(
         &self,
-        options: &Prepare,
+        target: &Target,
         metadata: &KraftMetadata,
         findings: &mut Findings,
     ) {
@@ -239,23 +233,23 @@ impl Node {
         // Check the number of new controllers only if Kafka's voters are known. They are unknown on
         // a broker that reaches a static quorum through bootstrap servers.
         let majorities = voters.len() / 2 + 1..=voters.len();
-        if !voters.is_empty() && !majorities.contains(&options.controllers.len()) {
+        if !voters.is_empty() && !majorities.contains(&target.controllers.len()) {
             findings.blockers.push(format!(
                 "--controllers must have one controller for each of Kafka's voters {voters:?}, or for most of them"
             ));
         }
-        if options.controller.is_some() && !voters.contains(&me) {
+        if target.controller.is_some() && !voters.contains(&me) {
             findings.blockers.push(format!(
                 "--controller: node {me} is not among Kafka's voters {voters:?}, so its metadata may be outdated"
             ));
         }
-        let is_needed = voters.contains(&me) && options.controllers.len() == voters.len();
-        if options.controller.is_none() && (is_needed || self.log_dirs.is_empty()) {
+        let is_needed = voters.contains(&me) && target.controllers.len() == voters.len();
+        if target.controller.is_none() && (is_needed || self.log_dirs.is_empty()) {
             findings
                 .blockers
                 .push(format!("node {me} is a controller; name its successor with --controller"));
         }
-        for (id, _) in &options.controllers {
+        for (id, _) in &target.controllers {
             if metadata.brokers.contains(id) || metadata.image.by_broker.contains_key(id) {
                 findings.blockers.push(format!("--controllers: {id} is the ID of a broker"));
             }

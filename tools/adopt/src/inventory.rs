@@ -11,7 +11,7 @@ use partition_log::{PartitionDirectory, topic_id_of};
 use util::words::plural;
 
 /// Describes the logs that `image` does not know, and the replicas of `broker` that have no log.
-pub(super) fn compare(image: &ClusterImage, broker: BrokerId, log_dirs: &[PathBuf]) -> Vec<String> {
+pub(crate) fn compare(image: &ClusterImage, broker: BrokerId, log_dirs: &[PathBuf]) -> Vec<String> {
     let assigned = image.partitions.values().filter(|it| it.replicas.contains(&broker));
     let mut missing = BTreeSet::from_iter(assigned.map(|it| it.id.clone()));
     let mut unknown = BTreeSet::new();

@@ -1,14 +1,11 @@
-//! `janus adopt verify`: compares what clients see before and after a migration between Kafka and
-//! Janus.
+//! Compares what clients see before and after a migration between Kafka and Janus.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 
 use admin_client::{
     Client, Destination, EARLIEST, Isolation, LATEST, PartitionName, Resource, check,
 };
 use anyhow::{Context, Result};
-use clap::Args;
 use kafka::ErrorCode;
 use kafka::messages::fetch::{FetchPartition, FetchTopic};
 use kafka::messages::{
@@ -17,41 +14,16 @@ use kafka::messages::{
 };
 use security::AclFilter;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use util::words::plural;
-use util::{UsageError, text};
-
-use crate::AlreadyReported;
-use crate::arguments::GlobalOptions;
 
 /// The DescribeConfigs sources of dynamic configs: topic, broker and default broker.
 const DYNAMIC_SOURCES: [i8; 3] = [1, 2, 3];
 /// The DescribeConfigs type of a comma-separated list.
 const LIST_TYPE: i8 = 7;
-const DIFFERENCES_SHOWN: usize = 50;
-
-/// Save a snapshot of a running cluster's client-visible state, or compare the cluster with one
-///
-/// Compares topics, assignments, dynamic configuration, ACLs, users and quotas, and the checksum of
-/// the last recorded batch of each partition. Log ends and committed offsets may have advanced. The
-/// exit status is 1 if anything differs.
-#[derive(Debug, Args)]
-#[command(
-    after_help = "Examples:\n  janus adopt verify --save before.json\n  janus adopt verify --against before.json"
-)]
-#[group(required = true, multiple = false)]
-pub(crate) struct Verify {
-    /// Save a snapshot of the cluster to this new file
-    #[arg(long, value_name = "FILE")]
-    save: Option<PathBuf>,
-    /// Compare the cluster with the snapshot in this file
-    #[arg(long, value_name = "FILE")]
-    against: Option<PathBuf>,
-}
 
 /// The cluster state that clients see. Each map is keyed by a readable description of the entry.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Snapshot {
+pub struct Snapshot {
     /// Values that must be equal in both snapshots, such as configs and replica assignments.
     values: BTreeMap<String, String>,
     /// Log end offsets and committed offsets. They may only increase between two snapshots.
@@ -61,49 +33,10 @@ struct Snapshot {
     batches: BTreeMap<String, (i64, u32)>,
 }
 
-impl Verify {
-    pub(super) async fn run(self, common: &GlobalOptions) -> Result<()> {
-        let read = |path: &PathBuf| -> Result<Snapshot> {
-            serde_json::from_str(&text::read(path)?).map_err(|error| {
-                let path = path.display();
-                UsageError::new(format!("{path} is not from `janus adopt verify --save`: {error}"))
-                    .into()
-            })
-        };
-        let before = self.against.as_ref().map(read).transpose()?;
-        common.load_credentials()?;
-        let now = Snapshot::take(&mut common.client().await?, before.as_ref()).await?;
-        let counts = format!(
-            "{}, {} and {}",
-            plural(now.values.len(), "value"),
-            plural(now.offsets.len(), "offset"),
-            plural(now.batches.len(), "checksum")
-        );
-        if let Some(path) = &self.save {
-            let file = std::fs::File::create_new(path);
-            let file = file.with_context(|| format!("cannot create {}", path.display()))?;
-            serde_json::to_writer_pretty(file, &now)?;
-            return Ok(common
-                .output()
-                .show_message(&json!({ "saved": path }), || format!("saved {counts}"))?);
-        }
-        let differences = before.unwrap_or_default().differences(&now);
-        let document = json!({ "equal": differences.is_empty(), "differences": differences });
-        common.output().show_message(&document, || match differences.len() {
-            0 => format!("no differences in {counts}"),
-            count => {
-                let shown = differences[..count.min(DIFFERENCES_SHOWN)].join("\n");
-                format!("{shown}\n{}", plural(count, "difference"))
-            }
-        })?;
-        if differences.is_empty() { Ok(()) } else { Err(AlreadyReported.into()) }
-    }
-}
-
 impl Snapshot {
     /// Takes a snapshot of the cluster. Given an earlier snapshot, `before`, rereads the batches
     /// recorded in it so that their checksums can be compared.
-    async fn take(client: &mut Client, before: Option<&Self>) -> Result<Self> {
+    pub async fn take(client: &mut Client, before: Option<&Self>) -> Result<Self> {
         let mut snapshot = Self::default();
         let metadata = client.metadata(None).await?;
         snapshot.values.insert("cluster ID".into(), client.cluster_id.clone().unwrap_or_default());
@@ -240,7 +173,17 @@ impl Snapshot {
         Ok(())
     }
 
-    fn differences(&self, now: &Self) -> Vec<String> {
+    /// How many entries of each kind the snapshot has, as a phrase.
+    pub fn counts(&self) -> String {
+        format!(
+            "{}, {} and {}",
+            plural(self.values.len(), "value"),
+            plural(self.offsets.len(), "offset"),
+            plural(self.batches.len(), "checksum")
+        )
+    }
+
+    pub fn differences(&self, now: &Self) -> Vec<String> {
         let mut differences = Vec::new();
         for (key, before) in &self.values {
             match now.values.get(key) {

@@ -6,7 +6,7 @@ use std::path::Path;
 use config::providers::is_provider_key;
 use config::{Scope, Support, known_key, parse_host_port, server_key};
 
-pub(super) type Properties = BTreeMap<String, String>;
+pub(crate) type Properties = BTreeMap<String, String>;
 
 const PROTOCOL_MAP: &str = "listener.security.protocol.map";
 const VOTERS: &str = "controller.quorum.voters";
@@ -25,23 +25,23 @@ const BROKER_ONLY: [&str; 8] = [
 
 /// The mode and major release of the Kafka cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum KafkaFlavor {
+pub(crate) enum KafkaFlavor {
     ZooKeeper,
     Kraft3,
     Kraft4,
 }
 
 /// The settings that Janus needs and Kafka's file lacks.
-pub(super) struct AddedSettings<'a> {
-    pub(super) source: KafkaFlavor,
-    pub(super) broker_id: i32,
+pub(crate) struct AddedSettings<'a> {
+    pub(crate) source: KafkaFlavor,
+    pub(crate) broker_id: i32,
     /// The node ID and `HOST:PORT` of every Janus controller.
-    pub(super) controllers: &'a [(i32, String)],
-    pub(super) secret_file: &'a Path,
+    pub(crate) controllers: &'a [(i32, String)],
+    pub(crate) secret_file: &'a Path,
 }
 
 #[derive(Debug)]
-pub(super) struct TranslatedConfig {
+pub(crate) struct TranslatedConfig {
     /// The broker's properties, from which the controller's are derived.
     all: Properties,
     controller_listener: String,
@@ -51,11 +51,11 @@ pub(super) struct TranslatedConfig {
     voters: Option<String>,
     inter_broker_listener: String,
     /// The Kafka config keys that are omitted because Janus does not use them.
-    pub(super) dropped: Vec<String>,
+    pub(crate) dropped: Vec<String>,
 }
 
 impl TranslatedConfig {
-    pub(super) fn new(mut all: Properties, additions: &AddedSettings<'_>) -> Self {
+    pub(crate) fn new(mut all: Properties, additions: &AddedSettings<'_>) -> Self {
         if let Some(difference) = all.remove("log.message.timestamp.difference.max.ms") {
             for key in ["log.message.timestamp.before.max.ms", AFTER_MAX] {
                 all.entry(key.into()).or_insert_with(|| difference.clone());
@@ -178,15 +178,15 @@ impl TranslatedConfig {
     }
 
     /// Adds a setting unless it already has a value. Returns whether it was added.
-    pub(super) fn add(&mut self, key: &str, value: &str) -> bool {
+    pub(crate) fn add(&mut self, key: &str, value: &str) -> bool {
         !self.all.contains_key(key) && self.all.insert(key.into(), value.into()).is_none()
     }
 
-    pub(super) fn broker_properties(&self) -> Properties {
+    pub(crate) fn broker_properties(&self) -> Properties {
         self.without_scope(Scope::Controller)
     }
 
-    pub(super) fn controller_properties(
+    pub(crate) fn controller_properties(
         &self,
         id: i32,
         endpoint: &str,
@@ -227,7 +227,7 @@ impl TranslatedConfig {
 }
 
 /// The entries of a list setting.
-pub(super) fn list<'a>(properties: &'a Properties, key: &str) -> Vec<&'a str> {
+pub(crate) fn list<'a>(properties: &'a Properties, key: &str) -> Vec<&'a str> {
     let entries = properties.get(key).into_iter().flat_map(|it| it.split(','));
     entries.map(str::trim).filter(|it| !it.is_empty()).collect()
 }
@@ -245,7 +245,7 @@ fn is_ignored_by_kafka(key: &str) -> bool {
 }
 
 /// Formats settings as a Java properties file.
-pub(super) fn render(properties: &Properties) -> String {
+pub(crate) fn render(properties: &Properties) -> String {
     let escape = |text: &str, special: &str| -> String {
         let escape = |unit: u16| match u8::try_from(unit).map(char::from) {
             Ok(it) if it == '\\' || special.contains(it) => format!("\\{it}"),

@@ -1,0 +1,79 @@
+//! Reads a Kafka server's configuration file.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+use util::UsageError;
+
+use crate::translation::{Properties, list};
+
+/// The Kafka settings that `janus adopt` reads. Config provider variables (`${...}`) are resolved
+/// only in these.
+const INTERPRETED_KEYS: [&str; 12] = [
+    "broker.id",
+    "controller.listener.names",
+    "controller.quorum.voters",
+    "inter.broker.listener.name",
+    "listener.security.protocol.map",
+    "log.dir",
+    "log.dirs",
+    "metadata.log.dir",
+    "node.id",
+    "process.roles",
+    "security.inter.broker.protocol",
+    "zookeeper.connect",
+];
+
+/// A Kafka server's configuration.
+#[derive(Debug)]
+pub struct KafkaConfig {
+    pub file: PathBuf,
+    /// Settings as `KEY=VALUE` that override those of the file. An empty value removes the key.
+    pub overrides: Vec<String>,
+}
+
+impl KafkaConfig {
+    pub(crate) fn properties(&self) -> Result<Properties> {
+        let mut properties = read(&self.file)?;
+        for setting in &self.overrides {
+            match setting.split_once('=').ok_or_else(|| UsageError::new("--set takes KEY=VALUE"))? {
+                (key, "") => properties.remove(key.trim()),
+                (key, value) => properties.insert(key.trim().into(), value.trim().into()),
+            };
+        }
+        // Resolve config provider variables only in the keys that this command reads, so that the
+        // new files contain no passwords.
+        let mut resolved = config::providers::resolve_all(&properties, config::environment())
+            .map_err(|error| UsageError::new(format!("{}: {error}", self.file.display())))?;
+        properties.extend(INTERPRETED_KEYS.iter().filter_map(|key| resolved.remove_entry(*key)));
+        if is_kraft(&properties) {
+            // Also resolve config provider variables in the listener lists, because the controller
+            // listeners must be removed from them.
+            let lists = ["listeners", "advertised.listeners"];
+            properties.extend(lists.iter().filter_map(|key| resolved.remove_entry(*key)));
+        } else if !properties.contains_key("zookeeper.connect") {
+            return Err(UsageError::new(format!(
+                "{} has neither process.roles nor zookeeper.connect; name a Kafka server's file",
+                self.file.display()
+            ))
+            .into());
+        }
+        Ok(properties)
+    }
+}
+
+pub(crate) fn is_kraft(kafka: &Properties) -> bool {
+    !list(kafka, "process.roles").is_empty()
+}
+
+/// The configured log directories. Never empty.
+pub(crate) fn log_dirs(kafka: &Properties) -> Vec<PathBuf> {
+    let listed = ["log.dirs", "log.dir"].map(|key| list(kafka, key));
+    let listed = listed.into_iter().find(|it| !it.is_empty());
+    listed.unwrap_or(vec!["/tmp/kafka-logs"]).into_iter().map(PathBuf::from).collect()
+}
+
+pub(crate) fn read(path: &Path) -> Result<Properties, UsageError> {
+    config::client_properties::read(path)
+        .map_err(|error| UsageError::new(format!("{}: {error}", path.display())))
+}
