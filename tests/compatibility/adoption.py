@@ -1,7 +1,6 @@
 """Follows docs/operations/migrate-from-kafka.md on three brokers of Kafka 3.9, and returns to Kafka, under load."""
 
 import json
-import os
 import secrets
 import signal
 import subprocess
@@ -12,20 +11,20 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, Producer
 
+from harness.programs import binary, location, run, write_properties
+from harness.records import read_to_end
+from harness.waiting import wait_until
 from servers import (
     JAVA,
     check_running,
     daemon,
     empty_directory,
-    is_listening,
     is_running,
-    location,
     require_private_network,
-    run,
-    wait_until,
-    write_properties,
+    send_signal,
+    zookeeper,
 )
 
 BROKERS = (1, 2, 3)
@@ -48,24 +47,9 @@ def client(user: str) -> dict[str, object]:
 
 
 def read(topic: str, isolation: str = "read_committed", user: str = "admin", partitions: int = 1) -> list[tuple]:
-    options = {"group.id": "billing", "enable.auto.commit": False, "enable.partition.eof": True}
-    consumer = Consumer(client(user) | options | {"isolation.level": isolation})
-    consumer.assign([TopicPartition(topic, index, OFFSET_BEGINNING) for index in range(partitions)])
-    records, ended = [], set()
-    try:
-        while len(ended) < partitions:
-            message = consumer.poll(60)
-            assert message is not None, f"reading {topic} timed out"
-            if not message.error():
-                place = (message.partition(), message.offset())
-                records.append((*place, message.key(), message.value(), message.timestamp()))
-            elif message.error().code() == KafkaError._PARTITION_EOF:
-                ended.add(message.partition())
-            else:
-                raise KafkaException(message.error())
-    finally:
-        consumer.close()
-    return sorted(records)
+    config = client(user) | {"group.id": "billing", "enable.auto.commit": False, "isolation.level": isolation}
+    records = read_to_end(config, topic, range(partitions))
+    return sorted((it.partition(), it.offset(), it.key(), it.value(), it.timestamp()) for it in records)
 
 
 class Clients:
@@ -154,7 +138,7 @@ class Adoption:
 
     def command(self, words: str) -> list[str | Path]:
         options = ("--bootstrap", BOOTSTRAP, "--command-config", self.login, "--secret-file", self.secret)
-        return [location("JANUS_BIN_DIR") / "janus", *words.split(), *options, "--timeout=120"]
+        return [binary("janus"), *words.split(), *options, "--timeout=120"]
 
     def janus(self, words: str, stdin: str = "") -> str:
         return run(*self.command(words), stdin=stdin)
@@ -187,18 +171,18 @@ class Adoption:
             for group in groups:
                 directories = [self.root / name for name in group]
                 for directory in filter(is_running, directories):
-                    os.kill(int((directory / "pid").read_text()), signal.SIGTERM)
+                    send_signal(directory, signal.SIGTERM)
                 wait_until("the servers to stop", lambda waiting=directories: not any(map(is_running, waiting)))
 
     def on_kafka(self):
         return self.running({f"kafka-{node}": (*self.kafka, "kafka.Kafka", "server.properties") for node in BROKERS})
 
-    def on_janus(self):
-        def servers(role: str) -> dict[str, tuple[str | Path, ...]]:
-            program = location("JANUS_BIN_DIR") / f"janus-{role}"
-            return {f"{role}-{node}": (program, self.root / f"etc-{node}/{role}.properties") for node in BROKERS}
+    def on_janus(self, controllers=BROKERS):
+        def servers(role: str, nodes) -> dict[str, tuple[str | Path, ...]]:
+            program = binary(f"janus-{role}")
+            return {f"{role}-{node}": (program, self.root / f"etc-{node}/{role}.properties") for node in nodes}
 
-        return self.running(servers("broker"), servers("controller"))
+        return self.running(servers("broker", BROKERS), servers("controller", controllers))
 
     def create_admin(self) -> None:
         main = ("org.apache.zookeeper.ZooKeeperMain", "-server", "localhost:2181")
@@ -303,10 +287,7 @@ class Adoption:
 def main() -> None:
     require_private_network()
     root = empty_directory(Path(sys.argv[1]).resolve())
-    zookeeper = ("-Dzookeeper.admin.enableServer=false", "-cp", "/usr/share/java/zookeeper.jar")
-    server = ("org.apache.zookeeper.server.ZooKeeperServerMain", "2181", "data")
-    with daemon(root / "zookeeper", *JAVA, *zookeeper, *server):
-        wait_until("ZooKeeper", lambda: is_listening(2181))
+    with zookeeper(root):
         Adoption(root).test()
 
 

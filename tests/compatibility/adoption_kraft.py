@@ -5,26 +5,16 @@ the servers also TLS.
 """
 
 import argparse
-import os
 import shutil
 import signal
-import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 from adoption import BROKERS, LOGIN, Adoption, Clients, read
-from servers import (
-    CLUSTER_ID,
-    JAVA,
-    empty_directory,
-    is_running,
-    location,
-    require_private_network,
-    run,
-    wait_until,
-    write_properties,
-)
+from harness.programs import attempt, run, write_properties
+from harness.waiting import wait_until
+from servers import CLUSTER_ID, JAVA, empty_directory, is_running, require_private_network, send_signal
 
 NODES = (1, 2, 3, 4)
 # The Janus controller that replaces each voter.
@@ -94,7 +84,7 @@ class KraftAdoption(Adoption):
     def stop(self, node: int, how: signal.Signals = signal.SIGTERM) -> None:
         directory = self.root / f"kafka-{node}"
         if is_running(directory):
-            os.kill(int((directory / "pid").read_text()), how)
+            send_signal(directory, how)
             wait_until(f"node {node} to stop", lambda: not is_running(directory))
 
     @contextmanager
@@ -104,20 +94,13 @@ class KraftAdoption(Adoption):
             for node in (3, 2, 1, 4):
                 self.stop(node)
 
-    def on_janus(self):
-        def servers(role: str, nodes) -> dict[str, tuple[str | Path, ...]]:
-            program = location("JANUS_BIN_DIR") / f"janus-{role}"
-            return {f"{role}-{node}": (program, self.root / f"etc-{node}/{role}.properties") for node in nodes}
-
-        return self.running(servers("broker", BROKERS), servers("controller", SUCCESSORS))
-
     def prepare_and_undo(self) -> None:
         self.expect_blocker(f"{self.prepare(3)} --controller 101", "not among Kafka's voters")
         for node in NODES:
             self.janus(self.prepare(node))
         for node in (3, 4):
             command = (*self.kafka, "kafka.Kafka", self.root / f"kafka-{node}/server.properties")
-            result = subprocess.run(command, capture_output=True, text=True, check=False, timeout=120)
+            result = attempt(*command, timeout=120)
             assert result.returncode == 1, result
         for node in NODES:
             self.janus(f"adopt undo {self.config(node)}")
@@ -158,7 +141,7 @@ class KraftAdoption(Adoption):
         for node in NODES * 2:
             self.janus(self.prepare(node))
 
-        with self.on_janus():
+        with self.on_janus(SUCCESSORS):
             wait = clients.await_progress()
             print(self.janus(f"adopt verify --against {record}"), end="")
             after = self.observe()

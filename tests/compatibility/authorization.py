@@ -9,7 +9,8 @@ import sys
 from pathlib import Path
 
 import differential
-from servers import SYSTEMS, cluster, empty_directory, location, require_private_network
+from harness.programs import binary
+from servers import SYSTEMS, cluster, empty_directory, require_private_network
 
 ADDRESS = "127.0.0.1:9092"
 BROKER = {"listeners": f"PLAINTEXT://{ADDRESS},SASL_PLAINTEXT://127.0.0.1:9093"}
@@ -35,7 +36,7 @@ def execute(program: Path, out: Path, system: str, allow_everyone: str, requests
     if system == "kafka":
         arguments = ["record-acls", ADDRESS, transcript, "1", requests]
     elif system == "zookeeper":
-        janus = [str(location("JANUS_BIN_DIR") / "janus"), f"--bootstrap={ADDRESS}", f"--secret-file={secret}"]
+        janus = [str(binary("janus")), f"--bootstrap={ADDRESS}", f"--secret-file={secret}"]
         switch = shlex.join([*janus, "--quiet", "mode", "switch", "--to"])
         environment["DIFFERENTIAL_SWITCH"] = (
             f"cd {shlex.quote(str(root))} && if [ -e on-raft ]; "

@@ -15,7 +15,8 @@ from pathlib import Path
 
 import go_suites
 import librdkafka
-from servers import SYSTEMS, Properties, check_running, empty_directory, require_private_network
+from harness.programs import Properties
+from servers import SYSTEMS, check_running, empty_directory, require_private_network
 from suite import HERE, KAFKA_VERSION, Outcomes, Suite
 
 TEST_TIMEOUT = 1800

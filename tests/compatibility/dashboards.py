@@ -7,7 +7,9 @@ from pathlib import Path
 from urllib.parse import urlencode
 from urllib.request import ProxyHandler, build_opener
 
-from servers import daemon, empty_directory, location, require_private_network, run, wait_until
+from harness.local import LocalCluster
+from harness.waiting import wait_until
+from servers import daemon, empty_directory, require_private_network
 
 CONFIG = Path(__file__).resolve().parents[2] / "deploy/prometheus/prometheus.yml"
 # The sum of each metric, for three brokers and three partitions with ten records, of which a group has read four.
@@ -50,23 +52,20 @@ def expect(sums: dict[str, int]) -> None:
 def main() -> None:
     require_private_network()
     prometheus, root = Path(sys.argv[1]).resolve(), empty_directory(Path(sys.argv[2]).resolve())
-
-    def janus(words: str, stdin: str = "") -> None:
-        run(location("JANUS_BIN_DIR") / "janus", *words.split(), "--data", root / "cluster", stdin=stdin)
+    cluster = LocalCluster(root / "cluster")
 
     def produce(count: int) -> None:
         for partition in range(3):
-            janus(f"produce orders --partition {partition}", stdin="order\n" * count)
+            cluster.janus(f"produce orders --partition {partition}", stdin="order\n" * count)
 
-    janus("up --detach")
-    try:
-        janus("topics create orders --partitions 3 --replication-factor 3")
+    with cluster.running():
+        cluster.janus("topics create orders --partitions 3 --replication-factor 3")
         produce(4)
-        janus("consume orders --group billing --from-beginning --max 12")
+        cluster.janus("consume orders --group billing --from-beginning --max 12")
         produce(6)
         with daemon(root / "prometheus", prometheus, f"--config.file={CONFIG}", "--storage.tsdb.path=data"):
             expect(SUMS)
-            janus("kill broker 1")
+            cluster.janus("kill broker 1")
             degraded = {
                 "kafka_brokers": 2,
                 "kafka_broker_info": 2,
@@ -75,8 +74,6 @@ def main() -> None:
                 "kafka_topic_partition_under_replicated_partition": 3,
             }
             expect({name: total for name, total in SUMS.items() if not name.endswith("_leader")} | degraded)
-    finally:
-        janus("down")
 
 
 if __name__ == "__main__":

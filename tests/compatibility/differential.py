@@ -5,7 +5,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from servers import SYSTEMS, Properties, cluster, empty_directory, require_private_network
+from harness.programs import Properties
+from servers import SYSTEMS, cluster, empty_directory, require_private_network
 
 ADDRESS = "localhost:9092"
 # Nothing may happen in the background, where its timing would decide a response.

@@ -6,7 +6,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from servers import Properties, cluster, daemon, is_listening, location, run, wait_until
+from harness.programs import Properties, binary, run
+from harness.waiting import wait_until
+from servers import cluster, daemon, is_listening
 from suite import AUTHORIZER, FOLLOWER_FETCH, INITIAL_REBALANCE_DELAY, Outcomes, Suite, sasl_properties
 
 
@@ -91,7 +93,7 @@ class KafkaGo(GoSuite):
         users = [f"SCRAM-SHA-{bits}=[name=adminscram{bits},password=admin-secret-{bits}]" for bits in (256, 512)]
         shared = AUTHORIZER | INITIAL_REBALANCE_DELAY | {"message.max.bytes": "200000000"}
         with cluster(system, root, [broker], shared, users):
-            run(location("JANUS_BIN_DIR") / "janus", "topics", "create", "test-writer-0", "--bootstrap=localhost:9092")
+            run(binary("janus"), "topics", "create", "test-writer-0", "--bootstrap=localhost:9092")
             yield {"KAFKA_SKIP_NETTEST": "1"}
 
     def command(self, test: str) -> list[str]:

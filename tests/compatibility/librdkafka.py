@@ -6,7 +6,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from servers import Properties, cluster, location, run, write_properties
+from harness.programs import Properties, location, run, write_properties
+from servers import cluster
 from suite import AUTHORIZER, FOLLOWER_FETCH, HERE, INITIAL_REBALANCE_DELAY, Outcomes, Suite, sasl_properties
 
 PORTS = {"PLAINTEXT": 9092, "SSL": 9192, "SASL_SSL": 9292}

@@ -9,20 +9,14 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 
-from servers import (
-    JAVA,
-    check_running,
-    cluster,
-    daemon,
-    empty_directory,
-    location,
-    require_private_network,
-    run,
-    wait_until,
-)
+from harness.local import LocalCluster
+from harness.programs import binary, run
+from harness.records import read_to_end
+from harness.waiting import wait_until
+from servers import JAVA, check_running, cluster, daemon, empty_directory, require_private_network
 
 GUIDE = Path(__file__).parents[2] / "docs/operations/mirrormaker.md"
 # The last partition of `orders` stays empty.
@@ -36,12 +30,8 @@ JAAS = 'org.apache.kafka.common.security.plain.PlainLoginModule required usernam
 LOGIN = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.jaas.config": f"{JAAS};"}
 
 
-def janus(*arguments: str | Path) -> str:
-    return run(location("JANUS_BIN_DIR") / "janus", *arguments)
-
-
-class Cluster:
-    """A running cluster. `mirror_settings` are the client settings with which MirrorMaker connects to it."""
+class MirroredCluster:
+    """A running source or target. `mirror_settings` are the client settings with which MirrorMaker connects to it."""
 
     def __init__(self, bootstrap: str, mirror_settings: dict[str, str]) -> None:
         self.bootstrap = bootstrap
@@ -49,10 +39,10 @@ class Cluster:
         self.client = {"bootstrap.servers": bootstrap, "log_level": 0}
 
     def janus(self, *arguments: str) -> str:
-        return janus("--bootstrap", self.bootstrap, *arguments)
+        return run(binary("janus"), "--bootstrap", self.bootstrap, *arguments)
 
-    def consumer(self, group: str) -> Consumer:
-        return Consumer(self.client | {"group.id": group, "enable.auto.commit": False, "enable.partition.eof": True})
+    def consumer_config(self, group: str) -> dict[str, object]:
+        return self.client | {"group.id": group, "enable.auto.commit": False}
 
     def topics(self) -> set[str]:
         topics = AdminClient(self.client).list_topics(timeout=60).topics
@@ -60,24 +50,17 @@ class Cluster:
 
     def read(self, topic: str, partition: int) -> dict[int, tuple]:
         """The committed records by offset."""
-        consumer, records = self.consumer("reader"), {}
-        consumer.assign([TopicPartition(topic, partition, OFFSET_BEGINNING)])
-        while (message := consumer.poll(60)) is not None and not message.error():
-            records[message.offset()] = (message.key(), message.value(), message.headers(), message.timestamp())
-        consumer.close()
-        assert message is not None, f"reading {topic}-{partition} timed out"
-        if message.error().code() != KafkaError._PARTITION_EOF:
-            raise KafkaException(message.error())
-        return records
+        records = read_to_end(self.consumer_config("reader"), topic, [partition])
+        return {it.offset(): (it.key(), it.value(), it.headers(), it.timestamp()) for it in records}
 
     def commit(self, group: str, offset: int) -> None:
-        consumer = self.consumer(group)
+        consumer = Consumer(self.consumer_config(group))
         offsets = [TopicPartition("orders", 0, offset), TopicPartition("orders", 2, 0)]
         consumer.commit(offsets=offsets, asynchronous=False)
         consumer.close()
 
     def committed(self, group: str, partition: int = 0) -> int:
-        consumer = self.consumer(group)
+        consumer = Consumer(self.consumer_config(group))
         [position] = consumer.committed([TopicPartition("orders", partition)], 60)
         consumer.close()
         return position.offset
@@ -133,7 +116,7 @@ class Cluster:
 
 
 @contextmanager
-def start(system: str, root: Path) -> Iterator[Cluster]:
+def start(system: str, root: Path) -> Iterator[MirroredCluster]:
     """Three brokers. On Kafka, MirrorMaker must log in."""
     if system == "kafka":
         addresses = "PLAINTEXT://localhost:700{0},SASL_PLAINTEXT://localhost:710{0}"
@@ -143,16 +126,13 @@ def start(system: str, root: Path) -> Iterator[Cluster]:
             "listener.name.sasl_plaintext.plain.sasl.jaas.config": f'{JAAS} user_mirror="secret";',
         }
         with cluster(system, root, listeners, shared):
-            yield Cluster("localhost:7001", LOGIN | {"bootstrap.servers": "localhost:7101"})
+            yield MirroredCluster("localhost:7001", LOGIN | {"bootstrap.servers": "localhost:7101"})
         return
-    janus("up", "--detach", "--data", root / "janus", "--mode", system, "--controllers=1")
-    try:
-        yield Cluster("localhost:9092", {})
-    finally:
-        janus("down", "--data", root / "janus")
+    with LocalCluster(root / "janus").running(f"--mode {system} --controllers=1"):
+        yield MirroredCluster("localhost:9092", {})
 
 
-def migrate(old: Cluster, new: Cluster, libs: Path, root: Path) -> None:
+def migrate(old: MirroredCluster, new: MirroredCluster, libs: Path, root: Path) -> None:
     for it in (old, new):
         it.janus("config", "set", "broker", "default", "log.retention.ms=-1")
     old.fill()

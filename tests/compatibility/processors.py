@@ -11,7 +11,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from servers import JAVA, check_running, daemon, empty_directory, location, run, wait_until
+from harness.local import LocalCluster
+from harness.programs import binary, run
+from harness.waiting import wait_until
+from servers import JAVA, check_running, daemon, empty_directory
 
 CLICKS, PURCHASES = "cliques_do_site", "transacoes_concluidas"
 PARTITIONS = 6
@@ -24,14 +27,12 @@ def canonical(event: Event) -> str:
     return json.dumps(event, sort_keys=True, ensure_ascii=False)
 
 
-@dataclass
-class Cluster:
-    root: Path
-    bootstrap: str = ""
+class KcatCluster(LocalCluster):
+    """Is read with kcat. `root` also holds the directories of the processor and the shop."""
 
-    def janus(self, command: str) -> str:
-        program = location("JANUS_BIN_DIR") / "janus"
-        return run(program, *command.split(), "--data", self.root / "cluster", "--timeout=180")
+    def __init__(self, root: Path) -> None:
+        super().__init__(root / "cluster", "--timeout=180")
+        self.root = root
 
     def is_in_sync(self) -> bool:
         topics = json.loads(run("kcat", "-LJ", "-m", "60", "-b", self.bootstrap))["topics"]
@@ -45,7 +46,7 @@ class Cluster:
 
 @dataclass
 class Processor(ABC):
-    cluster: Cluster
+    cluster: KcatCluster
     classpath: str
     output = ""
 
@@ -180,14 +181,11 @@ def main() -> int:
     parser.add_argument("--faults", action="store_true", help="kill the brokers and the processor, and switch the mode")
     options = parser.parse_args()
     root = empty_directory(options.out.resolve() / f"{options.processor}-{options.mode}")
-    cluster = Cluster(root)
+    cluster = KcatCluster(root)
     processor = processors[options.processor](cluster, options.classpath)
     print(f"starting Janus in {options.mode} mode and {options.processor}; logs are in {root}", flush=True)
-    started = cluster.janus(f"up --detach --port 0 --mode {options.mode} --output json")
 
-    with ExitStack() as cleanup, ExitStack() as job:
-        cleanup.callback(cluster.janus, "down")
-        cluster.bootstrap = json.loads(started)["bootstrap"]
+    with cluster.running(f"--port 0 --mode {options.mode}"), ExitStack() as job:
 
         def start_job() -> None:
             job.enter_context(daemon(root / "job", *JAVA, "-cp", processor.classpath, *processor.arguments()))
@@ -196,7 +194,7 @@ def main() -> int:
         for topic in (CLICKS, PURCHASES, processor.output):
             cluster.janus(f"topics create {topic} --partitions {PARTITIONS}")
         shop = ("demo", "--bootstrap", cluster.bootstrap, "--seconds=3600", "--rate=200")
-        with daemon(root / "shop", location("JANUS_BIN_DIR") / "janus", *shop):
+        with daemon(root / "shop", binary("janus"), *shop):
             start_job()
             if options.faults:
                 inject_faults(processor, options.mode)

@@ -7,26 +7,18 @@ import shutil
 import signal
 import socket
 import struct
-import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
-Properties = dict[str, str]
+from harness.programs import Properties, binary, location, run, write_properties
+from harness.waiting import wait_until
 
 SYSTEMS = ("raft", "zookeeper", "kafka")
 JAVA = ("java", "-Xmx1g", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
 CLUSTER_ID = "Y29tcGF0aWJpbGl0eS0wMQ"
 CONTROLLER = "localhost:9300"
-
-
-def location(variable: str) -> Path:
-    """A path that the Makefile passes in the environment."""
-    if variable not in os.environ:
-        sys.exit(f"{variable} is not set; run this program through make")
-    return Path(os.environ[variable])
 
 
 def require_private_network() -> None:
@@ -36,29 +28,9 @@ def require_private_network() -> None:
         sys.exit("this test needs its own network namespace; run it through make, as root")
 
 
-def wait_until(what: str, done: Callable[[], bool], interval: float = 0.2, timeout: float = 300) -> None:
-    deadline = time.monotonic() + timeout
-    while not done():
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"timed out waiting for {what}")
-        time.sleep(interval)
-
-
-def run(*command: str | Path, stdin: str = "", cwd: Path | None = None) -> str:
-    result = subprocess.run(command, input=stdin, cwd=cwd, capture_output=True, text=True, check=False, timeout=600)
-    if result.returncode != 0:
-        raise RuntimeError(f"{shlex.join(map(str, command))} failed:\n{result.stdout[-2000:]}{result.stderr}")
-    return result.stdout
-
-
 def empty_directory(path: Path) -> Path:
     shutil.rmtree(path, ignore_errors=True)
     path.mkdir(parents=True)
-    return path
-
-
-def write_properties(path: Path, properties: Properties) -> Path:
-    path.write_text("".join(f"{key}={value}\n" for key, value in properties.items()))
     return path
 
 
@@ -85,9 +57,21 @@ def daemon(directory: Path, *command: str | Path) -> Iterator[None]:
         yield
     finally:
         with suppress(ProcessLookupError):
-            os.kill(int((directory / "pid").read_text()), signal.SIGKILL)
+            send_signal(directory, signal.SIGKILL)
         wait_until(f"{directory.name} to exit", lambda: not is_running(directory))
         (directory / "pid").unlink()
+
+
+@contextmanager
+def zookeeper(root: Path) -> Iterator[None]:
+    options = ("-Dzookeeper.admin.enableServer=false", "-cp", "/usr/share/java/zookeeper.jar")
+    with daemon(root / "zookeeper", *JAVA, *options, "org.apache.zookeeper.server.ZooKeeperServerMain", "2181", "data"):
+        wait_until("ZooKeeper", lambda: is_listening(2181))
+        yield
+
+
+def send_signal(directory: Path, number: signal.Signals) -> None:
+    os.kill(int((directory / "pid").read_text()), number)
 
 
 def is_running(directory: Path) -> bool:
@@ -167,8 +151,8 @@ def cluster(
             run(*java, "kafka.tools.StorageTool", *formatting)
             stack.enter_context(daemon(directory, *java, "kafka.Kafka", file))
         else:
-            run(location("JANUS_BIN_DIR") / "janus", *formatting)
-            stack.enter_context(daemon(directory, location("JANUS_BIN_DIR") / program, file))
+            run(binary("janus"), *formatting)
+            stack.enter_context(daemon(directory, binary(program), file))
 
     def is_ready() -> bool:
         check_running(root)
@@ -178,10 +162,7 @@ def cluster(
     with ExitStack() as stack:
         controller = {"node.id": "101", "listeners": f"CONTROLLER://{CONTROLLER}"}
         if system == "zookeeper":
-            main = ("org.apache.zookeeper.server.ZooKeeperServerMain", "2181", "data")
-            options = ("-Dzookeeper.admin.enableServer=false", "-cp", "/usr/share/java/zookeeper.jar")
-            stack.enter_context(daemon(root / "zookeeper", *JAVA, *options, *main))
-            wait_until("ZooKeeper", lambda: is_listening(2181))
+            stack.enter_context(zookeeper(root))
             controller["zookeeper.connect"] = "localhost:2181"
             controller["janus.zookeeper.allow.unprotected.credentials"] = "true"
         else:

@@ -4,7 +4,7 @@ from abc import ABC, abstractmethod
 from contextlib import AbstractContextManager
 from pathlib import Path
 
-from servers import Properties
+from harness.programs import Properties
 
 HERE = Path(__file__).resolve().parent
 KAFKA_VERSION = "4.3.0"

@@ -4,12 +4,13 @@ import argparse
 import base64
 import json
 import os
-import subprocess
 import time
+from functools import partial
 from pathlib import Path
 
 import images
 import rendering
+from harness import programs, waiting
 from load import PARTITIONS, TOPIC, Load
 
 CHART = Path(__file__).resolve().parents[3] / "deploy/helm"
@@ -17,30 +18,17 @@ NODE = "10.77.0.1"
 UPGRADE_STALL_MAX = 2.0
 VOLUMES = 30
 
-
-def run(*command, stdin=None):
-    return subprocess.run(command, input=stdin, capture_output=True, text=True, check=False, timeout=900)
-
-
-def succeed(*command, stdin=None):
-    result = run(*command, stdin=stdin)
-    assert result.returncode == 0, f"{' '.join(map(str, command))}:\n{result.stdout}{result.stderr}"
-    return result.stdout
+attempt = partial(programs.attempt, timeout=900)
+run = partial(programs.run, timeout=900)
+wait_until = partial(waiting.wait_until, interval=1, timeout=240)
 
 
-def retry(*command, stdin=None, timeout=240):
+def retry(*command, timeout=240):
     deadline = time.monotonic() + timeout
-    while (result := run(*command, stdin=stdin)).returncode != 0:
+    while (result := attempt(*command)).returncode != 0:
         assert time.monotonic() < deadline, f"{' '.join(command)}:\n{result.stdout}{result.stderr}"
         time.sleep(1)
     return result.stdout
-
-
-def wait_until(condition, what, timeout=240):
-    deadline = time.monotonic() + timeout
-    while not condition():
-        assert time.monotonic() < deadline, f"timed out waiting until {what}"
-        time.sleep(1)
 
 
 def create_volumes():
@@ -58,7 +46,7 @@ def create_volumes():
         }
         metadata = {"name": f"volume-{number}"}
         volumes.append({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": metadata, "spec": spec})
-    succeed("kubectl", "create", "-f", "-", stdin=json.dumps({"apiVersion": "v1", "kind": "List", "items": volumes}))
+    run("kubectl", "create", "-f", "-", stdin=json.dumps({"apiVersion": "v1", "kind": "List", "items": volumes}))
 
 
 class Release:
@@ -92,11 +80,11 @@ class Release:
         return ("helm", "upgrade", "--install", "janus", CHART, *options, "--set", values)
 
     def upgrade(self, changes):
-        succeed(*self.helm(changes))
+        run(*self.helm(changes))
         self.values |= changes
 
     def expect_rejection(self, changes, reason):
-        result = run(*self.helm(changes))
+        result = attempt(*self.helm(changes))
         assert result.returncode != 0 and reason in result.stderr, result.stderr
 
     def wait_until_healthy(self):
@@ -104,11 +92,11 @@ class Release:
         return json.loads(self.janus("status --wait -o json"))
 
     def pods(self):
-        listed = json.loads(succeed(*self.kubectl("get pods -l app.kubernetes.io/name=janus -o json")))
+        listed = json.loads(run(*self.kubectl("get pods -l app.kubernetes.io/name=janus -o json")))
         return {it["metadata"]["name"]: it["metadata"]["uid"] for it in listed["items"]}
 
     def secret(self, name, key):
-        return base64.b64decode(json.loads(succeed(*self.kubectl(f"get secret {name} -o json")))["data"][key]).decode()
+        return base64.b64decode(json.loads(run(*self.kubectl(f"get secret {name} -o json")))["data"][key]).decode()
 
     def client(self, bootstrap):
         if self.values["security.enabled"] == "false":
@@ -141,9 +129,9 @@ class Release:
 
     def lose_secret(self):
         self.upgrade({r"config.log\.retention\.hours": "null"})
-        succeed(*self.kubectl("delete secret janus"))
+        run(*self.kubectl("delete secret janus"))
         self.expect_rejection({}, "with the cluster id is missing")
-        succeed("helm", "rollback", "janus", "--namespace", self.namespace, "--wait")
+        run("helm", "rollback", "janus", "--namespace", self.namespace, "--wait")
 
     def replace_all_pods(self):
         before = self.pods()
@@ -152,19 +140,19 @@ class Release:
 
     def take_down(self, pod):
         """An image that does not exist stops the server, and leaves its pod in place."""
-        succeed(*self.kubectl(f"set image pod/{pod} {pod.split('-')[1]}=localhost/missing:test"))
+        run(*self.kubectl(f"set image pod/{pod} {pod.split('-')[1]}=localhost/missing:test"))
         self.wait_for_event(pod, "ErrImageNeverPull")
 
     def bring_back(self, pod):
-        succeed(*self.kubectl(f"set image pod/{pod} {pod.split('-')[1]}=localhost/janus:test"))
+        run(*self.kubectl(f"set image pod/{pod} {pod.split('-')[1]}=localhost/janus:test"))
 
     def wait_for_event(self, pod, text):
         events = self.kubectl(f"get events --field-selector involvedObject.uid={self.pods()[pod]}")
-        wait_until(lambda: text in succeed(*events), f"{pod} reports {text}")
+        wait_until(f"{pod} reports {text}", lambda: text in run(*events))
 
     def expect_failed_hook(self, changes, reason):
         self.expect_rejection(changes, "pre-upgrade")
-        log = succeed(*self.kubectl("logs job/janus-pre-upgrade"))
+        log = run(*self.kubectl("logs job/janus-pre-upgrade"))
         assert reason in log, log
 
     def upgrade_while_a_broker_is_down(self):
@@ -180,32 +168,32 @@ class Release:
         self.load.settle()
         self.bring_back(member)
         # An upgrade that replaces no pod is not checked.
-        succeed(*self.helm({"upgrade.drainThrottle": "10MB"}), "--wait=hookOnly")
+        run(*self.helm({"upgrade.drainThrottle": "10MB"}), "--wait=hookOnly")
         assert self.pods() == before, "a pod was replaced"
         self.bring_back("janus-broker-1")
 
     def lose_a_broker_during_an_upgrade(self):
         before = self.pods()
         # The new pod of broker 3 stays pending until broker 1 is down.
-        succeed("kubectl", "cordon", "node")
+        run("kubectl", "cordon", "node")
         self.values |= {"brokers.podTemplate.metadata.labels.roll": "interrupted"}
-        succeed(*self.helm({"hooks.podTemplate.spec.nodeName": "node"}), "--wait=hookOnly")
+        run(*self.helm({"hooks.podTemplate.spec.nodeName": "node"}), "--wait=hookOnly")
         old = before["janus-broker-3"]
-        wait_until(lambda: self.pods().get("janus-broker-3", old) != old, "broker 3 is replaced")
+        wait_until("broker 3 is replaced", lambda: self.pods().get("janus-broker-3", old) != old)
         self.take_down("janus-broker-1")
-        succeed("kubectl", "uncordon", "node")
+        run("kubectl", "uncordon", "node")
         self.wait_for_event("janus-broker-3", "broker 2 cannot stop")
-        assert run(*self.kubectl("wait --for=condition=Ready pod/janus-broker-3 --timeout=10s")).returncode != 0
+        assert attempt(*self.kubectl("wait --for=condition=Ready pod/janus-broker-3 --timeout=10s")).returncode != 0
         self.load.settle()
         assert self.pods()["janus-broker-2"] == before["janus-broker-2"], "broker 2 was replaced"
         self.bring_back("janus-broker-1")
-        succeed(*self.kubectl("rollout status statefulset/janus-broker --timeout=6m"))
+        run(*self.kubectl("rollout status statefulset/janus-broker --timeout=6m"))
 
     def evict(self):
         def eviction(pod):
             body = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}}
             path = f"/api/v1/namespaces/{self.namespace}/pods/{pod}/eviction"
-            return run("kubectl", "create", "--raw", path, "-f", "-", stdin=json.dumps(body))
+            return attempt("kubectl", "create", "--raw", path, "-f", "-", stdin=json.dumps(body))
 
         before = self.pods()["janus-broker-1"]
         assert eviction("janus-broker-1").returncode == 0
@@ -214,14 +202,14 @@ class Release:
             time.sleep(1)
 
     def delete_all_pods(self):
-        succeed(*self.kubectl("delete pods -l app.kubernetes.io/name=janus"))
+        run(*self.kubectl("delete pods -l app.kubernetes.io/name=janus"))
 
     def lose_volumes(self):
         pods = ["janus-broker-1", "janus-controller-102"]
         if self.values["mode"] == "zookeeper":
             pods.append("janus-zookeeper-1")
-        succeed(*self.kubectl("delete pvc --wait=false " + " ".join(f"data-{pod}" for pod in pods)))
-        succeed(*self.kubectl("delete pods " + " ".join(pods)))
+        run(*self.kubectl("delete pvc --wait=false " + " ".join(f"data-{pod}" for pod in pods)))
+        run(*self.kubectl("delete pods " + " ".join(pods)))
         if self.values["mode"] == "raft":
             self.janus("quorum replace 102")
 
@@ -236,7 +224,7 @@ class Release:
         self.janus("topics create large --partitions 1")
         self.janus("topics move large --to 4,1,2")
         records = "".join(f"{os.urandom(5000).hex()}\n" for _ in range(2000))
-        succeed(*self.kubectl("exec -i janus-broker-2 -- janus produce large"), stdin=records)
+        run(*self.kubectl("exec -i janus-broker-2 -- janus produce large"), stdin=records)
         slow = {"brokers.replicas": 3, "upgrade.drainThrottle": "10KB", "upgrade.drainTimeoutSeconds": 5}
         self.expect_failed_hook(slow, "outlasted upgrade.drainTimeoutSeconds")
         described = json.loads(self.janus("topics describe large -o json"))
@@ -254,15 +242,15 @@ class Release:
         if mode == "zookeeper":
             self.upgrade({"zookeeper.enabled": "true"})
         self.upgrade({"mode": mode, "zookeeper.enabled": "false"})
-        deployed = json.loads(succeed("helm", "status", "janus", "--namespace", self.namespace, "-o", "json"))
-        assert run("helm", "rollback", "janus", "--namespace", self.namespace).returncode != 0
-        assert "cannot switch the mode" in succeed(*self.kubectl("logs job/janus-pre-rollback"))
-        succeed("helm", "rollback", "janus", str(deployed["version"]), "--namespace", self.namespace, "--wait")
+        deployed = json.loads(run("helm", "status", "janus", "--namespace", self.namespace, "-o", "json"))
+        assert attempt("helm", "rollback", "janus", "--namespace", self.namespace).returncode != 0
+        assert "cannot switch the mode" in run(*self.kubectl("logs job/janus-pre-rollback"))
+        run("helm", "rollback", "janus", str(deployed["version"]), "--namespace", self.namespace, "--wait")
         assert self.wait_until_healthy()["mode"] == mode
 
     def uninstall(self):
-        succeed("helm", "uninstall", "janus", "--namespace", self.namespace, "--wait")
-        succeed(*self.kubectl("wait --for=delete pod --all --timeout=180s"))
+        run("helm", "uninstall", "janus", "--namespace", self.namespace, "--wait")
+        run(*self.kubectl("wait --for=delete pod --all --timeout=180s"))
 
     def test(self, skipped):
         steps = (self.install, self.reject_mistakes, self.lose_secret, self.replace_all_pods, self.evict)
@@ -289,11 +277,11 @@ class Release:
         self.uninstall()
 
     def save_logs(self):
-        pods = run(*self.kubectl("get pods -o name")).stdout.split()
+        pods = attempt(*self.kubectl("get pods -o name")).stdout.split()
         for pod in pods:
-            log = run(*self.kubectl(f"logs {pod}")).stdout + run(*self.kubectl(f"describe {pod}")).stdout
+            log = attempt(*self.kubectl(f"logs {pod}")).stdout + attempt(*self.kubectl(f"describe {pod}")).stdout
             (self.state / "log" / f"{pod.removeprefix('pod/')}.log").write_text(log)
-        print(run(*self.kubectl("get pods")).stdout, f"the logs are in {self.state / 'log'}", sep="")
+        print(attempt(*self.kubectl("get pods")).stdout, f"the logs are in {self.state / 'log'}", sep="")
 
 
 def main():

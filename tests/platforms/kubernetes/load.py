@@ -3,7 +3,9 @@
 import threading
 import time
 
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
+from confluent_kafka import Producer
+
+from harness.records import read_to_end
 
 TOPIC, PARTITIONS = "orders", 6
 RECORDS_PER_SECOND = 50
@@ -52,15 +54,6 @@ class Load(threading.Thread):
 
     def verify(self):
         """Every record is stored once, at the offset that was acknowledged."""
-        consumer = Consumer(self.config | {"group.id": "unused", "enable.partition.eof": True})
-        consumer.assign([TopicPartition(TOPIC, index, OFFSET_BEGINNING) for index in range(PARTITIONS)])
-        stored, ended = [], set()
-        while len(ended) < PARTITIONS:
-            message = consumer.poll(60)
-            assert message, "the consumer timed out"
-            if not message.error():
-                stored.append((int(message.value()), message.offset()))
-            elif message.error().code() == KafkaError._PARTITION_EOF:
-                ended.add(message.partition())
-        consumer.close()
+        records = read_to_end(self.config | {"group.id": "unused"}, TOPIC, range(PARTITIONS), ignore_errors=True)
+        stored = [(int(it.value()), it.offset()) for it in records]
         assert sorted(stored) == sorted(self.offsets.items()), f"{len(stored)} stored, {self.sent} acknowledged"

@@ -1,25 +1,21 @@
 """Checks the manifests for the values that the one-node cluster cannot exercise."""
 
 import json
-import subprocess
 from pathlib import Path
 
-
-def run(command, stdin):
-    return subprocess.run(command, input=stdin, capture_output=True, text=True, check=False, timeout=120)
+from harness.programs import attempt, run
 
 
 def template(chart, values):
-    return run(("helm", "template", "janus", chart, "--values", "-"), json.dumps(values))
+    return attempt("helm", "template", "janus", chart, "--values", "-", stdin=json.dumps(values), timeout=120)
 
 
 def render(chart, values):
     """The specs by kind and name. kubectl converts the YAML."""
     rendered = template(chart, values)
     assert rendered.returncode == 0, rendered.stderr
-    converted = run(("kubectl", "label", "--local", "-f", "-", "a=b", "-o", r'jsonpath={@}{"\n"}'), rendered.stdout)
-    assert converted.returncode == 0, converted.stderr
-    manifests = map(json.loads, converted.stdout.splitlines())
+    convert = ("kubectl", "label", "--local", "-f", "-", "a=b", "-o", r'jsonpath={@}{"\n"}')
+    manifests = map(json.loads, run(*convert, stdin=rendered.stdout, timeout=120).splitlines())
     return {(it["kind"], it["metadata"]["name"]): it.get("spec") for it in manifests}
 
 

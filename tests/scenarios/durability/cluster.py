@@ -1,16 +1,17 @@
 """A local cluster in the working directory, and its clients. Every topic has one partition."""
 
 import json
-import os
-import subprocess
 import time
 from collections.abc import Callable, Iterable
 from contextlib import closing
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
+
+from harness.local import LocalCluster
+from harness.waiting import wait_until, within
 
 # In seconds. Only a failing test waits this long.
 TIMEOUT = 120
@@ -22,18 +23,7 @@ SETTINGS = [
     "transaction.state.log.num.partitions=1",
 ]
 
-
-def within(seconds: float, holds: Callable[[], object]) -> bool:
-    deadline = time.monotonic() + seconds
-    while not holds():
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(0.2)
-    return True
-
-
-def eventually(what: str, holds: Callable[[], object]) -> None:
-    assert within(TIMEOUT, holds), f"timed out waiting until {what}"
+eventually = partial(wait_until, timeout=TIMEOUT)
 
 
 def numbered(count: int) -> list[str]:
@@ -54,26 +44,16 @@ def send(producer: Producer, topic: str, keys: Iterable[str], tombstones: bool =
     assert producer.flush(TIMEOUT) == 0 and not any(errors), f"writes to {topic} were not acknowledged: {errors}"
 
 
-class Cluster:
+class SinglePartitionCluster(LocalCluster):
     def __init__(self, mode: str) -> None:
+        super().__init__(Path("data").absolute(), f"--timeout={TIMEOUT}", "-o", "json", timeout=3 * TIMEOUT)
         self.mode = mode
-        self.data = Path("data").absolute()
-        self.bootstrap = ""
-
-    def run(self, words: str, *more: str) -> subprocess.CompletedProcess[str]:
-        command = [f"{os.environ['JANUS_BIN_DIR']}/janus", "--data", self.data, f"--timeout={TIMEOUT}", "-o", "json"]
-        return subprocess.run([*command, *words.split(), *more], capture_output=True, text=True, timeout=3 * TIMEOUT)
-
-    def janus(self, words: str, *more: str) -> str:
-        result = self.run(words, *more)
-        assert result.returncode == 0, f"janus {words}: {result.stdout}{result.stderr}"
-        return result.stdout
 
     def up(self, brokers: int, *settings: str) -> None:
         options = f"--mode {self.mode} --brokers {brokers} --controllers 1"
         options += " --zookeepers 1" if self.mode == "zookeeper" else ""
         options += "".join(f" --set {it}" for it in [*SETTINGS, *settings])
-        self.bootstrap = json.loads(self.janus(f"up --detach --port 0 {options}"))["bootstrap"]
+        self.start(f"--port 0 {options}")
 
     def log_dir(self, broker: int) -> Path:
         return self.data / f"broker-{broker}/data"
@@ -113,7 +93,7 @@ class Cluster:
 
     def partition(self, topic: str) -> dict:
         """Empty while no broker describes the topic."""
-        result = self.run(f"topics describe {topic}")
+        result = self.attempt(f"topics describe {topic}")
         return json.loads(result.stdout)[0]["partitions"][0] if result.returncode == 0 else {}
 
     def leader(self, topic: str) -> int | None:
@@ -132,7 +112,7 @@ class Cluster:
         self.wait_for_isr(topic, replicas)
 
         def is_elected() -> bool:
-            self.run(f"topics elect {topic}")
+            self.attempt(f"topics elect {topic}")
             return self.leader(topic) == replicas[0]
 
         eventually(f"broker {replicas[0]} leads {topic}", is_elected)

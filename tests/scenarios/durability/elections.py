@@ -3,8 +3,9 @@
 import json
 import shutil
 
-from cluster import TIMEOUT, Cluster, eventually, numbered, send, value_of, within
+from cluster import TIMEOUT, SinglePartitionCluster, eventually, numbered, send, value_of
 from disks import NO_CHECKPOINTS, batches, lose_segment_end, mount, unmount
+from harness.waiting import within
 
 ALL = [1, 2, 3]
 KEYS = numbered(100)
@@ -13,12 +14,12 @@ STATE = "__transaction_state"
 UNCLEAN_RECOVERY_TIMEOUT = 15
 
 
-def is_offline(cluster: Cluster, topic: str) -> bool:
-    listed = cluster.run(f"strays list {topic}").stdout
+def is_offline(cluster: SinglePartitionCluster, topic: str) -> bool:
+    listed = cluster.attempt(f"strays list {topic}").stdout
     return bool(listed and json.loads(listed).get("offline"))
 
 
-def offline_last_replica(cluster: Cluster) -> None:
+def offline_last_replica(cluster: SinglePartitionCluster) -> None:
     """The disk of the last in-sync replica fails, and an unclean election is allowed."""
     cluster.up(2)
     cluster.create("orders", [1, 2], "min.insync.replicas=1", "unclean.leader.election.enable=true")
@@ -36,7 +37,7 @@ def offline_last_replica(cluster: Cluster) -> None:
     cluster.assert_replicas("orders", [2, 1], [*KEYS, "later"])
 
 
-def eligible_replica_without_log(cluster: Cluster) -> None:
+def eligible_replica_without_log(cluster: SinglePartitionCluster) -> None:
     """Of two members of the ELR, the one that starts first has lost its partition directory."""
     cluster.up(3)
     cluster.create("orders", ALL, "min.insync.replicas=2")
@@ -54,7 +55,7 @@ def eligible_replica_without_log(cluster: Cluster) -> None:
     cluster.assert_replicas("orders", ALL, [*KEYS, "later"])
 
 
-def second_disk_loss(cluster: Cluster) -> None:
+def second_disk_loss(cluster: SinglePartitionCluster) -> None:
     """An operator accepts the loss of an only replica. Later its new disk is unmounted for a while."""
     cluster.up(1)
     cluster.create("orders", [1])
@@ -83,7 +84,7 @@ def second_disk_loss(cluster: Cluster) -> None:
     cluster.assert_keys("orders", [*KEYS, "later"])
 
 
-def last_known_elr(cluster: Cluster) -> None:
+def last_known_elr(cluster: SinglePartitionCluster) -> None:
     """After one power loss and several crashes, only a broker that is down has all of a committed transaction."""
     cluster.up(3, *NO_CHECKPOINTS)
     topics = ["a", "b"]

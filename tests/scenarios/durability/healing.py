@@ -6,7 +6,8 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from cluster import Cluster, eventually, send, within
+from cluster import SinglePartitionCluster, eventually, send
+from harness.waiting import within
 
 DELAY = 5
 # Brokers with the same remainder share a rack.
@@ -14,15 +15,15 @@ RACKS = 3
 TOPICS = {"a": [1, 2, 3], "b": [5, 6, 1], "c": [4, 5, 6], "d": [3, 1, 5]}
 
 
-def healing(cluster: Cluster) -> str:
-    return json.loads(cluster.run("status").stdout)["healing"] or ""
+def healing(cluster: SinglePartitionCluster) -> str:
+    return json.loads(cluster.attempt("status").stdout)["healing"] or ""
 
 
-def assignments(cluster: Cluster) -> dict[str, list[int]]:
+def assignments(cluster: SinglePartitionCluster) -> dict[str, list[int]]:
     return {topic: cluster.partition(topic).get("replicas", []) for topic in TOPICS}
 
 
-def write_until(cluster: Cluster, stop: threading.Event) -> list[str]:
+def write_until(cluster: SinglePartitionCluster, stop: threading.Event) -> list[str]:
     producer, keys = cluster.producer(), []
     while not stop.is_set():
         keys.append(f"key-{len(keys)}")
@@ -32,7 +33,7 @@ def write_until(cluster: Cluster, stop: threading.Event) -> list[str]:
     return keys
 
 
-def disturb(cluster: Cluster) -> None:
+def disturb(cluster: SinglePartitionCluster) -> None:
     # Broker 1 stays away for longer than the delay.
     script = cluster.data.with_name("restart")
     janus = f'"$JANUS_BIN_DIR/janus" --data {cluster.data}'
@@ -54,7 +55,7 @@ def disturb(cluster: Cluster) -> None:
     assert assignments(cluster) == TOPICS
 
 
-def lost_broker(cluster: Cluster) -> None:
+def lost_broker(cluster: SinglePartitionCluster) -> None:
     cluster.up(6, f"janus.healing.delay.ms={DELAY * 1000}", "janus.healing.throttled.rate=2000000")
     for broker in range(1, 7):
         with cluster.config(broker).open("a") as file:

@@ -1,18 +1,18 @@
 """A replica whose log is incomplete, outdated or corrupt must not change what consumers read."""
 
-from cluster import TIMEOUT, Cluster, eventually, numbered, send, value_of
+from cluster import TIMEOUT, SinglePartitionCluster, eventually, numbered, send, value_of
 from disks import NO_CHECKPOINTS, batches, corrupt, lose_segment_end
 
 ALL = [1, 2, 3]
 
 
-def start_with_compacted_topic(cluster: Cluster) -> None:
+def start_with_compacted_topic(cluster: SinglePartitionCluster) -> None:
     # The cleaner would flush the sealed segment.
     cluster.up(3, "log.cleaner.enable=false", *NO_CHECKPOINTS)
     cluster.create("prices", ALL, "cleanup.policy=compact", "segment.bytes=1048576", "min.insync.replicas=2")
 
 
-def lose_power_after_roll(cluster: Cluster, first_lost: int) -> None:
+def lose_power_after_roll(cluster: SinglePartitionCluster, first_lost: int) -> None:
     """Broker 1 loses the end of a sealed segment but keeps the next segment, and then leads again."""
     cluster.janus("kill broker 1")
     cluster.wait_for_isr("prices", [2, 3])
@@ -23,14 +23,14 @@ def lose_power_after_roll(cluster: Cluster, first_lost: int) -> None:
     cluster.move("prices", ALL)
 
 
-def gap(cluster: Cluster) -> None:
+def gap(cluster: SinglePartitionCluster) -> None:
     start_with_compacted_topic(cluster)
     cluster.write("prices", numbered(120))
     lose_power_after_roll(cluster, 50)
     cluster.assert_replicas("prices", ALL, numbered(120))
 
 
-def gap_over_abort_marker(cluster: Cluster) -> None:
+def gap_over_abort_marker(cluster: SinglePartitionCluster) -> None:
     start_with_compacted_topic(cluster)
     producer = cluster.transactional_producer()
     producer.begin_transaction()
@@ -47,7 +47,7 @@ def gap_over_abort_marker(cluster: Cluster) -> None:
     cluster.assert_replicas("prices", ALL, [*numbered(120), "later"])
 
 
-def returning_stray(cluster: Cluster) -> None:
+def returning_stray(cluster: SinglePartitionCluster) -> None:
     """A stray is assigned again after the other replicas have removed a tombstone and an abort marker."""
     cluster.up(3, "log.cleaner.backoff.ms=200")
     compaction = ["cleanup.policy=compact", "segment.ms=100", "delete.retention.ms=100", "min.cleanable.dirty.ratio=0"]
@@ -65,7 +65,7 @@ def returning_stray(cluster: Cluster) -> None:
     cluster.wait_for_leader("prices", 2)
     cluster.move("prices", [2, 3])
     cluster.janus("start broker 1")
-    eventually("broker 1 has a stray", lambda: "unassigned" in cluster.run("strays list prices").stdout)
+    eventually("broker 1 has a stray", lambda: "unassigned" in cluster.attempt("strays list prices").stdout)
 
     transactional.abort_transaction(TIMEOUT)
     # The cleaner keeps a producer's last batch, and with it the marker.
@@ -89,7 +89,7 @@ def returning_stray(cluster: Cluster) -> None:
         assert keys == ["filler", "kept", "last", "later"], f"broker {replicas[0]} serves {keys}"
 
 
-def corrupt_replicas(cluster: Cluster) -> None:
+def corrupt_replicas(cluster: SinglePartitionCluster) -> None:
     """Each replica has another corrupt batch, so every record has two intact copies."""
     cluster.up(3)
     cluster.create("orders", ALL, "min.insync.replicas=2")
@@ -115,7 +115,7 @@ def corrupt_replicas(cluster: Cluster) -> None:
         assert_intact_on([broker])
 
 
-def corrupt_unflushed_replicas(cluster: Cluster) -> None:
+def corrupt_unflushed_replicas(cluster: SinglePartitionCluster) -> None:
     """All brokers crash, and each has another corrupt batch above its recovery point."""
     cluster.up(3, *NO_CHECKPOINTS)
     cluster.create("orders", ALL, "min.insync.replicas=2")

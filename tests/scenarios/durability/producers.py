@@ -6,7 +6,7 @@ import struct
 from confluent_kafka import ThrottleEvent
 from kafka.record.default_records import DefaultRecordBatchBuilder
 
-from cluster import TIMEOUT, Cluster, eventually, numbered, value_of
+from cluster import TIMEOUT, SinglePartitionCluster, eventually, numbered, value_of
 
 PRODUCE, INIT_PRODUCER_ID = 0, 22
 NOT_ENOUGH_REPLICAS = 19
@@ -16,7 +16,7 @@ KEYS = numbered(3)
 class RawProducer:
     """Sends batches to broker 1 on one connection, in the order that a test chooses."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: SinglePartitionCluster) -> None:
         broker = cluster.admin.list_topics(timeout=TIMEOUT).brokers[1]
         self.stream = socket.create_connection((broker.host, broker.port), TIMEOUT).makefile("rwb")
         eventually("the producer has an id", self.init)
@@ -43,7 +43,7 @@ class RawProducer:
         return struct.unpack_from(">h", self.call(PRODUCE, 7, body), len(partition))[0]
 
 
-def start_below_min_isr(cluster: Cluster) -> None:
+def start_below_min_isr(cluster: SinglePartitionCluster) -> None:
     cluster.up(2)
     cluster.create("orders", [1, 2], "min.insync.replicas=2")
     cluster.write("orders", ["earlier"])
@@ -56,7 +56,7 @@ def start_below_min_isr(cluster: Cluster) -> None:
     cluster.wait_for_isr("orders", [1])
 
 
-def rejected_first_batch(cluster: Cluster) -> None:
+def rejected_first_batch(cluster: SinglePartitionCluster) -> None:
     start_below_min_isr(cluster)
     producer = RawProducer(cluster)
     assert producer.produce(0) == NOT_ENOUGH_REPLICAS
@@ -67,7 +67,7 @@ def rejected_first_batch(cluster: Cluster) -> None:
     cluster.assert_keys("orders", ["earlier", "in-sync", *KEYS])
 
 
-def throttled_first_batch(cluster: Cluster) -> None:
+def throttled_first_batch(cluster: SinglePartitionCluster) -> None:
     """A quota mutes librdkafka's connection, so that its pipelined batches are read after the ISR has recovered."""
     start_below_min_isr(cluster)
     throttles: list[ThrottleEvent] = []

@@ -10,7 +10,7 @@ import elections
 import healing
 import logs
 import producers
-from cluster import Cluster
+from cluster import SinglePartitionCluster
 
 SCENARIOS = {
     it.__name__: it
@@ -37,7 +37,7 @@ def main(name: str, mode: str) -> None:
     os.environ["JANUS_BIN_DIR"] = os.path.abspath(os.environ["JANUS_BIN_DIR"])
     start = time.monotonic()
     with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory):
-        cluster = Cluster(mode)
+        cluster = SinglePartitionCluster(mode)
         try:
             SCENARIOS[name](cluster)
             for log in cluster.data.glob("*/server.log"):
@@ -47,8 +47,8 @@ def main(name: str, mode: str) -> None:
                 print(f"--- {log.parent.name}", *log.read_text().splitlines()[-25:], sep="\n", file=sys.stderr)
             raise
         finally:
-            cluster.run("kill all")
-            cluster.run("down")
+            cluster.attempt("kill all")
+            cluster.attempt("down")
     print(f"  {name} in {mode} mode: {time.monotonic() - start:.1f} s")
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from rejections import peak_memory_mb
 from revocation import FETCH, log_in, start
 from schemas import Api, Content, served
-from servers import Cluster, Server, eventually
+from servers import ManualCluster, Server, eventually
 from wire import API_VERSIONS, Connection, request, sized
 
 ELEMENTS_MAX, FRAME_BYTES_MAX = 200_000, 100 << 20
@@ -27,7 +27,7 @@ def memory_mb(server: Server) -> int:
     return peak_memory_mb(server)
 
 
-def budgets(cluster: Cluster, *, every_api: bool = False) -> None:
+def budgets(cluster: ManualCluster, *, every_api: bool = False) -> None:
     os.environ["GLIBC_TUNABLES"] = f"{ALLOCATOR}:glibc.malloc.tcache_count=0"
     broker = start(cluster)
     idle_mb = memory_mb(broker)
@@ -42,7 +42,7 @@ def budgets(cluster: Cluster, *, every_api: bool = False) -> None:
     silent_connections(cluster)
 
 
-def budgets_of_every_api(cluster: Cluster) -> None:
+def budgets_of_every_api(cluster: ManualCluster) -> None:
     budgets(cluster, every_api=True)
 
 
@@ -124,7 +124,7 @@ def silent(server: Server, listener: str, count: int) -> Iterator[None]:
             assert newest.recv(1)
 
 
-def silent_connections(cluster: Cluster) -> None:
+def silent_connections(cluster: ManualCluster) -> None:
     limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
     controller, broker = cluster.servers

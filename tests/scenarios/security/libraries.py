@@ -10,9 +10,10 @@ from kafka import KafkaProducer
 from kafka.net.sasl.oauth import AbstractTokenProvider
 
 import secured
+from harness.programs import write_properties
 from pki import PASSWORD, run
 from secured import MECHANISMS, MODULES, librdkafka
-from servers import CACHE, JAVA, Cluster, Server, write_properties
+from servers import CACHE, JAVA, ManualCluster, Server
 from wire import check_znodes_are_protected
 
 CLIENTS = Path(__file__).resolve().parents[2] / "clients"
@@ -53,13 +54,13 @@ def kafka_python(broker: Server, protocol: str, mechanism: str, value: bytes) ->
     producer.close()
 
 
-def prepare(cluster: Cluster, inter_broker_mechanisms: list[str]) -> Server:
+def prepare(cluster: ManualCluster, inter_broker_mechanisms: list[str]) -> Server:
     Path("token").write_text(secured.start(cluster, inter_broker_mechanisms).token())
     secured.create_topic(librdkafka(cluster.brokers[0], "SSL"), len(cluster.brokers), len(cluster.brokers))
     return cluster.brokers[0]
 
 
-def native(cluster: Cluster) -> None:
+def native(cluster: ManualCluster) -> None:
     broker = prepare(cluster, ["", "PLAIN", "SCRAM-SHA-512", "OAUTHBEARER"])
     sent = []
     for protocol, mechanism in LOGINS:
@@ -77,7 +78,7 @@ def native(cluster: Cluster) -> None:
         check_znodes_are_protected(cluster.zookeeper_port)
 
 
-def java(cluster: Cluster) -> None:
+def java(cluster: ManualCluster) -> None:
     broker = prepare(cluster, [""])
     url, files = Path("token").absolute().as_uri(), []
     for protocol, mechanism in [*LOGINS, ("SASL_PLAINTEXT", "PLAIN")]:
@@ -100,14 +101,14 @@ def java(cluster: Cluster) -> None:
         if (protocol, mechanism) == ("SASL_PLAINTEXT", "PLAIN"):
             config["test.reauthenticate"] = "true"
         files.append(f"{protocol}-{mechanism}.properties")
-        write_properties(files[-1], config)
+        write_properties(files[-1], config, omit_empty=True)
     jars = os.environ.get("KAFKA_CLIENTS_LIBS", CACHE / "kafka-4.3.0/libs")
     allowed = f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={url}"
     run(f"{JAVA} {allowed} -cp {jars}/*", str(CLIENTS / "java/SecureClient.java"), *files)
     assert sum(broker.metrics("successful_reauthentication_total")) > 0
 
 
-def franz_go(cluster: Cluster) -> None:
+def franz_go(cluster: ManualCluster) -> None:
     assert shutil.which("go"), "Go is required: https://go.dev/dl"
     run("env CGO_ENABLED=0 go build -C", str(CLIENTS / "go/secure-client"), "-o", str(Path("franz").absolute()))
     broker = prepare(cluster, [""])

@@ -12,7 +12,7 @@ from confluent_kafka.admin import AdminClient, ScramCredentialInfo, ScramMechani
 from libraries import kcat
 from pki import PASSWORD, authority, issue, replace
 from secured import create_topic, librdkafka
-from servers import AUTHORIZER, PROTOCOLS, STORES, ZOOKEEPER_LOGIN, ZOOKEEPER_TLS, Cluster, Server, eventually
+from servers import AUTHORIZER, PROTOCOLS, STORES, ZOOKEEPER_LOGIN, ZOOKEEPER_TLS, ManualCluster, Server, eventually
 from wire import SASL_AUTHENTICATION_FAILED, Connection, Framed, check_znodes_are_protected
 
 NUMBERS = itertools.count()
@@ -51,7 +51,7 @@ class Load(threading.Thread):
 
 
 class Migration:
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: ManualCluster) -> None:
         self.cluster = cluster
         cluster.plan(3, 3)
         authority("ca2")
@@ -133,7 +133,7 @@ class Migration:
         self.roll([self.cluster.controllers[0], self.cluster.brokers[1]], {})
 
 
-def migrate(cluster: Cluster) -> None:
+def migrate(cluster: ManualCluster) -> None:
     migration = Migration(cluster)
     migration.secure()
     migration.rotate()

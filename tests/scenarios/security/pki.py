@@ -3,20 +3,19 @@
 import base64
 import json
 import ssl
-import subprocess
 import threading
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+
+from harness import programs
 
 PASSWORD = "hunter2-secret"
 NEW_KEY = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
 
 
 def run(words: str, *more: str, stdin: bytes = b"") -> bytes:
-    done = subprocess.run([*words.split(), *more], input=stdin, capture_output=True, timeout=240, check=False)
-    assert done.returncode == 0, (words, more, done.stdout[-2000:], done.stderr[-4000:])
-    return done.stdout
+    return programs.run(*words.split(), *more, stdin=stdin, timeout=240)
 
 
 def replace(path: str, *sources: str) -> None:

@@ -9,7 +9,7 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 
 import secured
 from pki import PASSWORD, authority, issue, replace
-from servers import Cluster, Server, eventually
+from servers import ManualCluster, Server, eventually
 from wire import API_VERSIONS, Connection, plain, request, sized
 
 
@@ -29,7 +29,7 @@ class Configs:
         return ""
 
 
-def dynamic(cluster: Cluster) -> None:
+def dynamic(cluster: ManualCluster) -> None:
     secured.start(cluster, [""])
     broker = cluster.brokers[0]
     configs = Configs(broker)

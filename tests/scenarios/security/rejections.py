@@ -11,11 +11,11 @@ from urllib.error import HTTPError
 import secured
 import wire
 from pki import PASSWORD, Provider, authority, issue
-from servers import Cluster, Server, eventually
+from servers import ManualCluster, Server, eventually
 from wire import SASL_AUTHENTICATION_FAILED, Connection, bearer, plain, request, sized
 
 
-def credentials(cluster: Cluster) -> None:
+def credentials(cluster: ManualCluster) -> None:
     provider = secured.start(cluster, [""])
     broker = cluster.brokers[0]
     sequence(broker)
@@ -129,7 +129,7 @@ def peak_memory_mb(server: Server) -> int:
     return int(Path(f"/proc/{server.process.pid}/status").read_text().split("VmHWM:")[1].split()[0]) // 1024
 
 
-def stalled(cluster: Cluster) -> None:
+def stalled(cluster: ManualCluster) -> None:
     secured.start(cluster, [""])
     limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))

@@ -7,9 +7,10 @@ from pathlib import Path
 from confluent_kafka import Producer
 
 import secured
+from harness.programs import binary, write_properties
 from pki import PASSWORD, encode, run
 from schemas import Api, Content, schemas, served
-from servers import AUTHORIZER, BIN, Cluster, Server, eventually, write_properties
+from servers import AUTHORIZER, ManualCluster, Server, eventually
 from wire import Connection, bearer, plain, sized
 
 LISTENER = "SASL_PLAINTEXT"
@@ -18,7 +19,7 @@ FETCH = Api(schemas()[1], 11)
 REPEATABLE = Content(values={"SessionEpoch": -1})
 
 
-def start(cluster: Cluster) -> Server:
+def start(cluster: ManualCluster) -> Server:
     """One broker with default limits, where alice is a super user and bob has no ACLs."""
     cluster.plan(1, 1)
     broker, module = cluster.brokers[0], f"{secured.MODULES}.plain.PlainLoginModule required"
@@ -47,7 +48,7 @@ def start(cluster: Cluster) -> Server:
 
 
 def janus(broker: Server, words: str) -> bytes:
-    return run(f"{BIN}/janus --bootstrap {broker.address(LISTENER)} --command-config alice {words}")
+    return run(f"{binary('janus')} --bootstrap {broker.address(LISTENER)} --command-config alice {words}")
 
 
 def log_in(broker: Server, user: str) -> Connection:
@@ -60,7 +61,7 @@ def long_poll(topic: bytes) -> bytes:
     return sized(FETCH.frame(Content(topic, values={"MaxWaitMs": 600_000, "MinBytes": 1})))
 
 
-def revocation(cluster: Cluster) -> None:
+def revocation(cluster: ManualCluster) -> None:
     broker = start(cluster)
     apis = list(served(log_in(broker, "bob")))
     removed_acls(broker, apis)

@@ -12,7 +12,7 @@ from pki import PASSWORD
 from reconfiguration import dynamic
 from rejections import credentials, stalled
 from revocation import revocation
-from servers import Cluster
+from servers import ManualCluster
 
 SCENARIOS = {it.__name__: it for it in (native, java, franz_go, credentials, stalled, dynamic, migrate)}
 SCENARIOS |= {it.__name__: it for it in (revocation, budgets, budgets_of_every_api)}
@@ -20,7 +20,7 @@ SCENARIOS |= {it.__name__: it for it in (revocation, budgets, budgets_of_every_a
 
 def main(name: str, mode: str) -> None:
     with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory):
-        cluster = Cluster(mode)
+        cluster = ManualCluster(mode)
         try:
             SCENARIOS[name](cluster)
             for server in cluster.servers:

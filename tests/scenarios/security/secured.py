@@ -5,7 +5,7 @@ from pathlib import Path
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from pki import PASSWORD, Provider
-from servers import AUTHORIZER, PROTOCOLS, STORES, ZOOKEEPER_LOGIN, ZOOKEEPER_TLS, Cluster, Server
+from servers import AUTHORIZER, PROTOCOLS, STORES, ZOOKEEPER_LOGIN, ZOOKEEPER_TLS, ManualCluster, Server
 
 MODULES = "org.apache.kafka.common.security"
 MECHANISMS = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"]
@@ -18,7 +18,7 @@ JAAS_FILE = f"""KafkaServer {{
 }};"""
 
 
-def start(cluster: Cluster, inter_broker_mechanisms: list[str]) -> Provider:
+def start(cluster: ManualCluster, inter_broker_mechanisms: list[str]) -> Provider:
     """Starts one broker for each inter-broker mechanism. An empty one stands for the cluster secret alone."""
     provider = Provider()
     Path("server.jaas").write_text(JAAS_FILE)

@@ -4,14 +4,15 @@ import os
 import socket
 import ssl
 import subprocess
-import time
 import urllib.request
 from collections.abc import Callable
 from pathlib import Path
 
+from harness.programs import binary, write_properties
+from harness.waiting import within
 from pki import PASSWORD, authority, issue, replace, run
 
-BIN = os.environ["JANUS_BIN_DIR"]
+CLUSTER_ID = "5L6g3nShT-eMCtK--X86sw"
 CACHE = Path.home() / ".cache/janus"
 JAVA = "java -Xmx256m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
 ZOOKEEPER_JARS = f"{os.environ.get('KAFKA_ZOOKEEPER_HOME', CACHE / 'kafka-3.9.1')}/libs/*"
@@ -43,19 +44,18 @@ def free_port() -> int:
 
 
 def eventually(what: str, holds: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 60
-    while True:
+    """An OSError counts as not yet, because a server may be starting."""
+    last: object = None
+
+    def probe() -> object:
+        nonlocal last
         try:
-            if last := holds():
-                return
+            return (last := holds())
         except OSError as error:
             last = error
-        assert time.monotonic() < deadline, f"timed out waiting for {what}: {last}"
-        time.sleep(0.1)
+            return False
 
-
-def write_properties(path: str, values: dict[str, str]) -> None:
-    Path(path).write_text("".join(f"{key}={value}\n" for key, value in values.items() if value))
+    assert within(60, probe, interval=0.1), f"timed out waiting for {what}: {last}"
 
 
 class Server:
@@ -83,10 +83,12 @@ class Server:
     def listeners(self, *names: str) -> str:
         return ",".join(f"{name}://{self.address(name)}" for name in names)
 
+    def write_config(self) -> Path:
+        return write_properties(f"{self.name}.properties", self.settings, omit_empty=True)
+
     def start(self) -> None:
-        write_properties(f"{self.name}.properties", self.settings)
         with Path(f"{self.name}.log").open("a") as log:
-            self.process = subprocess.Popen([f"{BIN}/janus-{self.role}", f"{self.name}.properties"], stderr=log)
+            self.process = subprocess.Popen([binary(f"janus-{self.role}"), self.write_config()], stderr=log)
 
     def wait(self) -> None:
         eventually(f"{self.name} to be ready", lambda: self.get("readyz"))
@@ -115,8 +117,8 @@ class Server:
         return Path(f"{self.name}.log").read_text()
 
 
-class Cluster:
-    """Without further settings it has no security at all."""
+class ManualCluster:
+    """Each server is configured and started separately. Without further settings it has no security at all."""
 
     def __init__(self, mode: str) -> None:
         self.mode = mode
@@ -149,9 +151,8 @@ class Cluster:
         if self.mode == "zookeeper":
             self.start_zookeeper()
         for server in self.servers:
-            write_properties(f"{server.name}.properties", server.settings)
             extra = controller_format if server.role == "controller" else ()
-            run(f"{BIN}/janus format --cluster-id 5L6g3nShT-eMCtK--X86sw --config {server.name}.properties", *extra)
+            run(f"{binary('janus')} format --cluster-id {CLUSTER_ID} --config {server.write_config()}", *extra)
             server.start()
         for server in self.servers:
             server.wait()
