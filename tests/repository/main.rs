@@ -1,6 +1,7 @@
 //! Checks of the repository itself: its structure, its manual and its build.
 
 mod clones;
+mod layers;
 mod loggers;
 mod manual;
 mod sources;
