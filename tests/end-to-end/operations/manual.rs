@@ -156,7 +156,7 @@ fn help(command: &str, flag: &str) -> (String, String) {
 }
 
 fn subcommands(usage: &str) -> Vec<&str> {
-    let list = usage.lines().skip_while(|line| *line != "Commands:").skip(1);
-    let names = list.map_while(|line| line.strip_prefix("  ")?.split(' ').next());
-    names.filter(|name| !["", "help"].contains(name)).collect()
+    let lists = usage.lines().take_while(|line| !line.ends_with("ptions:"));
+    let names = lists.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+    names.filter(|name| name.starts_with(char::is_lowercase) && *name != "help").collect()
 }

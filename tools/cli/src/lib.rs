@@ -3,13 +3,13 @@
 //! ```text
 //! arguments      subcommands and global flags
 //! contexts       clusters that have a name
+//! help           the groups of `janus --help`
 //! commands/*     one file for each group of commands
 //! output         tables, JSON, progress
 //! ```
 //!
-//! The commands are implemented by sibling crates, which other programs use too: `client` (requests
-//! to any Kafka cluster), `cluster` (local clusters), `lab`, `bench` and `demo`. The CLI holds no
-//! metadata and makes no cluster decisions; it sends requests to brokers and controllers.
+//! The commands are implemented by the other crates in `tools`. The CLI holds no metadata and makes
+//! no cluster decisions; it sends requests to brokers and controllers.
 
 // Print only through `output`, which escapes untrusted text.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
@@ -18,6 +18,7 @@ mod arguments;
 mod commands;
 mod contexts;
 mod escapes;
+mod help;
 mod librdkafka;
 mod output;
 
@@ -58,7 +59,7 @@ pub fn main(build: Option<&str>) -> ExitCode {
 }
 
 async fn run(build: Build) -> ExitCode {
-    let command = Arguments::command().version(&*build.to_string().leak());
+    let command = help::with_groups(Arguments::command()).version(&*build.to_string().leak());
     let arguments = match command.try_get_matches().and_then(|it| Arguments::from_arg_matches(&it))
     {
         Ok(arguments) => arguments,

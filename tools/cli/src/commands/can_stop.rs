@@ -12,7 +12,7 @@ use crate::arguments::GlobalOptions;
 use crate::output::Format;
 use crate::{AlreadyReported, Inconclusive};
 
-/// Check that stopping a server keeps every partition at its minimum ISR, and keeps the quorum
+/// Check that a server can stop without losing the quorum or a minimum ISR
 ///
 /// The exit status is 0 if it does, 1 if it does not, and 3 if that could not be checked.
 #[derive(Debug, Args)]

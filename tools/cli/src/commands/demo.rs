@@ -33,7 +33,7 @@ const LOCAL_SESSION_TIMEOUT_MS: u32 = 3_000;
 const OTHER_SESSION_TIMEOUT_MS: u32 = 9_000;
 const SWITCHED_WITHIN: Duration = Duration::from_secs(30);
 
-/// Run an online shop workload, inject faults, switch modes, and verify that no data is lost
+/// Run an online shop through faults and mode switches, and verify every record
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  janus demo\n  janus demo --page\n  janus demo --seconds 60 -o json\n  \

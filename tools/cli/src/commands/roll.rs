@@ -16,7 +16,7 @@ use super::can_stop::{require_safe, wait};
 use super::status::{POLL_INTERVAL, json_name, probe};
 use crate::arguments::GlobalOptions;
 
-/// Restart the controllers and brokers one at a time, each when it can stop, then restore the preferred leaders
+/// Restart all servers, each when it can stop, then restore the preferred leaders
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus roll\n  \
     janus roll --restart-command 'ssh {host} sudo systemctl restart janus-{role}' --dry-run")]
