@@ -12,7 +12,8 @@ use anyhow::{Context, Result};
 use clap::{Args, Subcommand, ValueEnum};
 use health::Mode;
 use lab::experiment::{
-    BuiltInExperiment, Experiment, Sweep, TEMPLATE, Timeouts, built_in, line_of_key,
+    BuiltInExperiment, CAMPAIGNS, Experiment, ExperimentGroup, SUITE, Sweep, TEMPLATE, Timeouts,
+    built_in, line_of_key,
 };
 use lab::load::RECORDS_MAX;
 use lab::run::{Invocation, RunDirectory, RunOptions, RunPlan};
@@ -27,7 +28,7 @@ use util::{UsageError, text};
 use crate::arguments::GlobalOptions;
 use crate::commands::temporary_security::TemporarySecurity;
 use crate::commands::up::{Interrupts, validate_setting};
-use crate::output::{Output, Table, confirm};
+use crate::output::{Format, Output, Table, confirm};
 
 mod application;
 mod check;
@@ -202,16 +203,21 @@ struct ListedExperiment {
     name: &'static str,
     about: String,
     repeats: u32,
+    #[serde(skip)]
+    group: ExperimentGroup,
 }
 
 fn list(output: &Output) -> Result<()> {
     let listed: Vec<ListedExperiment> = built_in()
         .map(|it| {
             let Experiment { about, repeats, .. } = it.experiment();
-            ListedExperiment { name: it.name, about, repeats }
+            ListedExperiment { name: it.name, about, repeats, group: it.group }
         })
         .collect();
     output.show(&listed, || {
+        if output.format == Format::Table {
+            return grouped_table(&listed);
+        }
         let mut table = Table::new(["experiment", "description", "repeats"]);
         for it in &listed {
             table.row([it.name.into(), it.about.clone(), it.repeats.to_string()]);
@@ -219,6 +225,26 @@ fn list(output: &Output) -> Result<()> {
         table
     })?;
     Ok(())
+}
+
+/// The table for a terminal. Plain output keeps its columns and order for scripts.
+fn grouped_table(listed: &[ListedExperiment]) -> Table {
+    let mut sorted = Vec::from_iter(listed);
+    sorted.sort_by_key(|it| it.group);
+    let mut table = Table::new(["group", "experiment", "description", "repeats"]);
+    for group in sorted.chunk_by(|a, b| a.group == b.group) {
+        for (index, it) in group.iter().enumerate() {
+            let title = if index == 0 { it.group.title() } else { "" };
+            table.row([title.into(), it.name.into(), it.about.clone(), it.repeats.to_string()]);
+        }
+    }
+    table.footer(format!(
+        "`janus lab run suite` compares the two modes in {} of these experiments.\n\
+         `janus lab run campaigns` repeats {} of them, with hundreds of faults in all.",
+        SUITE.len(),
+        CAMPAIGNS.len()
+    ));
+    table
 }
 
 fn new(file: &Path, output: &Output) -> Result<()> {

@@ -6,14 +6,44 @@ use super::file::closest_match;
 #[derive(Debug, Clone, Copy)]
 pub struct BuiltInExperiment {
     pub name: &'static str,
+    pub group: ExperimentGroup,
     /// The TOML source, including comments.
     pub text: &'static str,
 }
 
+/// What an experiment is about, in the order of `janus lab list`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ExperimentGroup {
+    Brokers,
+    Controllers,
+    ModeSwitch,
+    Network,
+    Disks,
+    Settings,
+    Mixed,
+    Applications,
+}
+
+impl ExperimentGroup {
+    pub fn title(self) -> &'static str {
+        match self {
+            Self::Brokers => "brokers",
+            Self::Controllers => "controllers",
+            Self::ModeSwitch => "mode switch",
+            Self::Network => "network",
+            Self::Disks => "disks",
+            Self::Settings => "settings",
+            Self::Mixed => "mixed",
+            Self::Applications => "your application",
+        }
+    }
+}
+
 macro_rules! experiments {
-    ($($name:literal,)+) => {
+    ($($name:literal: $group:ident,)+) => {
         &[$(BuiltInExperiment {
             name: $name,
+            group: ExperimentGroup::$group,
             text: include_str!(concat!("../../experiments/", $name, ".toml")),
         },)+]
     };
@@ -21,52 +51,52 @@ macro_rules! experiments {
 
 /// The standard suite, with which `janus lab run suite` compares the two metadata modes.
 pub const SUITE: &[BuiltInExperiment] = experiments![
-    "broker-stop",
-    "leader-kill",
-    "follower-kill",
-    "leader-pause",
-    "leader-cut",
-    "quorum-lost",
-    "controller-kill",
-    "controller-pause",
-    "controller-and-leader",
-    "everything",
+    "broker-stop": Brokers,
+    "leader-kill": Brokers,
+    "follower-kill": Brokers,
+    "leader-pause": Brokers,
+    "leader-cut": Network,
+    "quorum-lost": Controllers,
+    "controller-kill": Controllers,
+    "controller-pause": Controllers,
+    "controller-and-leader": Controllers,
+    "everything": Mixed,
 ];
 
 const MORE: &[BuiltInExperiment] = experiments![
-    "random",
-    "rolling-restart",
-    "broker-replace",
-    "mode-switch",
-    "switch-kills",
-    "transactions",
-    "coordinator-kill",
-    "zombie",
-    "mute",
-    "deaf",
-    "bridge",
-    "leader-alone",
-    "controller-cut",
-    "slow-network",
-    "disk-full",
-    "disk-failing",
-    "disk-slow",
-    "power-loss",
-    "power-loss-all",
-    "bit-flip",
-    "ensemble-kill",
-    "session-expiry",
-    "acks-loss",
-    "unclean-election",
-    "partition-count",
-    "session-timeout",
-    "short-session",
-    "quorum-leader-cut",
-    "region-cut",
-    "clock-skew",
-    "distance",
-    "lost-response",
-    "application-kill",
+    "random": Mixed,
+    "rolling-restart": Brokers,
+    "broker-replace": Brokers,
+    "mode-switch": ModeSwitch,
+    "switch-kills": ModeSwitch,
+    "transactions": Brokers,
+    "coordinator-kill": Brokers,
+    "zombie": Brokers,
+    "mute": Network,
+    "deaf": Network,
+    "bridge": Network,
+    "leader-alone": Network,
+    "controller-cut": Network,
+    "slow-network": Network,
+    "disk-full": Disks,
+    "disk-failing": Disks,
+    "disk-slow": Disks,
+    "power-loss": Disks,
+    "power-loss-all": Disks,
+    "bit-flip": Disks,
+    "ensemble-kill": Controllers,
+    "session-expiry": Controllers,
+    "acks-loss": Settings,
+    "unclean-election": Settings,
+    "partition-count": Settings,
+    "session-timeout": Settings,
+    "short-session": Settings,
+    "quorum-leader-cut": Network,
+    "region-cut": Network,
+    "clock-skew": Mixed,
+    "distance": Settings,
+    "lost-response": Applications,
+    "application-kill": Applications,
 ];
 
 /// The experiments that `janus lab run campaigns` repeats many times, with their repeat counts.

@@ -18,7 +18,9 @@ mod topology;
 mod workload;
 
 pub use self::application::Application;
-pub use builtin::{BuiltInExperiment, CAMPAIGNS, SUITE, TEMPLATE, all as built_in};
+pub use builtin::{
+    BuiltInExperiment, CAMPAIGNS, ExperimentGroup, SUITE, TEMPLATE, all as built_in,
+};
 pub use fault::{Direction, DiskFault, Fault, FaultDuration, FaultKind, SwitchStep};
 pub use fault_target::{FaultTarget, RegionName};
 pub(crate) use file::toml_error;
