@@ -3,10 +3,7 @@
 use std::sync::OnceLock;
 use std::time::Instant;
 
-/// Wall-clock time in milliseconds since the Unix epoch, for record timestamps and retention.
-pub fn now_ms() -> i64 {
-    recorder::unix_time().as_millis() as i64
-}
+pub use util::clock::now_ms;
 
 /// Monotonic time in milliseconds, for leases, replica lag and sessions.
 pub fn monotonic_ms() -> i64 {

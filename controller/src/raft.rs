@@ -149,7 +149,7 @@ fn store_error(error: QuorumError) -> StoreError {
 
 fn state(store: &RaftStore) -> QuorumState {
     let view = store.describe();
-    let now = recorder::unix_time();
+    let now = util::clock::unix_time();
     let offset = |offset: Option<u64>| offset.and_then(|it| i64::try_from(it).ok()).unwrap_or(-1);
     let since = |age: Option<Duration>| {
         age.map_or(-1, |age| now.saturating_sub(age).as_millis().try_into().unwrap_or(i64::MAX))

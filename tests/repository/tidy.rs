@@ -43,7 +43,7 @@ fn pure_cores_know_no_clock_no_socket_and_no_chance() {
         "Instant",
         "SystemTime",
         "UNIX_EPOCH",
-        "unix_time",
+        "util::clock",
         "tokio::time",
         "tokio::net",
         "tokio::fs",

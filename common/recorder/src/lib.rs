@@ -8,8 +8,9 @@ mod event;
 mod log;
 
 use std::sync::{LazyLock, Mutex, MutexGuard};
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::Instant;
 
+use util::clock::unix_time;
 use util::locks;
 
 pub use event::{
@@ -39,11 +40,6 @@ fn log() -> MutexGuard<'static, Log> {
 
 fn uptime_us() -> u64 {
     STARTED.elapsed().as_micros() as u64
-}
-
-/// Wall-clock time since the Unix epoch, or zero if the clock is set before it.
-pub fn unix_time() -> Duration {
-    UNIX_EPOCH.elapsed().unwrap_or_default()
 }
 
 fn unix_us() -> u64 {

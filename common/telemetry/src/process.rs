@@ -17,7 +17,7 @@ pub struct ProcessMetrics {
 
 impl Default for ProcessMetrics {
     fn default() -> Self {
-        let started = recorder::unix_time();
+        let started = util::clock::unix_time();
         Self { started: started.as_secs_f64(), busy: RecentReadings::new(Duration::ZERO) }
     }
 }

@@ -1,6 +1,7 @@
 //! Small helpers that know nothing about Kafka or Janus. Any crate may use them.
 
 pub mod atomic_file;
+pub mod clock;
 pub mod locks;
 pub mod procinfo;
 pub mod text;

@@ -24,6 +24,7 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep_until};
 use tracing::{debug, info};
+use util::clock::now_ms;
 
 use crate::batch::{BATCH_COMMANDS_MAX, Batch, Commit, RemainingRecords, Request};
 use crate::driver::{ClusterIdMismatch, Driver, LeaderBalanceOptions};
@@ -296,7 +297,7 @@ impl<'a> Term<'a> {
     fn switch_commit_record(&mut self, switch: &mut watch::Receiver<State>) -> Option<ModeRecord> {
         let idle = self.in_flight.is_none();
         let state = switch.borrow_and_update();
-        self.freeze.advance(&self.committed, idle, &state, Instant::now(), unix_ms())
+        self.freeze.advance(&self.committed, idle, &state, Instant::now(), now_ms())
     }
 
     /// Writes the record that commits a mode switch. Meanwhile this controller processes no
@@ -471,7 +472,7 @@ impl<'a> Term<'a> {
         let Snapshot { epoch, offset, image } = &self.committed;
         let (epoch, offset) = (*epoch, *offset);
         if finished.iter().any(Request::is_awaited) {
-            self.driver.switch.record_response(image.mode.as_deref(), unix_ms());
+            self.driver.switch.record_response(image.mode.as_deref(), now_ms());
         }
         finished.into_iter().for_each(|request| request.finish(epoch, offset));
     }
@@ -632,9 +633,4 @@ async fn probe_ports(id: BrokerId, broker_epoch: i64, addresses: Vec<String>) ->
         .await;
     }
     DeadBroker { id, broker_epoch }
-}
-
-pub(crate) fn unix_ms() -> i64 {
-    let now = recorder::unix_time();
-    now.as_millis().try_into().unwrap_or(i64::MAX)
 }

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
-use metadata::log_report::{self, ElectionDecision, LogReport, LogReports};
+use metadata::log_report::{ElectionDecision, LogReport, LogReports};
 use metadata::recovery::{RestoreTopic, Step, first_recovered_epoch};
 use metadata::unclean_recovery::required_replicas;
-use metadata::{BrokerId, ControllerId, Mode, Uuid};
+use metadata::{BrokerId, ControllerId, Mode, Uuid, log_report};
+use metadata_copy::{ImageCopy, Origin};
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -17,7 +18,6 @@ use crate::cluster::{Cluster, add_voter};
 use crate::plan::{CopySummary, Options, Plan, WaitingPartition};
 use crate::survey::{SurvivingMetadata, wait_for_stable_quorum};
 use crate::topics::{OmittedConfig, OmittedTopic, RestoredTopic};
-use metadata_copy::{ImageCopy, Origin};
 
 /// How many store generation numbers a recovery skips, so that its new metadata store gets an
 /// unused one. Each mode switch uses one number. The surviving servers may have missed one
@@ -198,7 +198,7 @@ impl<O: Operator> Recovery<'_, O> {
 
     async fn repair_partitions(&mut self, plan: &Plan) -> Result<(), Error> {
         let (active, image) = (plan.source.node, &plan.image);
-        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+        let now = util::clock::unix_time();
         let epoch = first_recovered_epoch(plan.source.position.epoch.generation, now);
         for topic in &plan.restored_topics {
             let request = RestoreTopic { epoch, ..topic.request.clone() };

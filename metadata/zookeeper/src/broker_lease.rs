@@ -209,7 +209,7 @@ impl LeaseTask {
     }
 
     fn value(&self) -> Vec<u8> {
-        let now = recorder::unix_time().as_millis();
+        let now = util::clock::unix_time().as_millis();
         coordination::encode_broker_id(&self.config.listeners, self.config.rack.as_deref(), now)
     }
 }

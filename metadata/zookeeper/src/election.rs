@@ -35,6 +35,7 @@ use net::probe;
 use recorder::{ControllerFailure, Event, record};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
+use util::clock::now_ms;
 use zookeeper_client::{Client, Error, MultiReadResult, MultiWriteResult, Stat};
 
 use crate::access::AclPolicy;
@@ -372,7 +373,7 @@ impl Election {
         let term = view.term.max(self.state.epoch().term) + 1;
         let lock = coordination::encode_lock(&Lock {
             controller: self.config.controller_id,
-            timestamp: unix_ms().to_string(),
+            timestamp: now_ms().to_string(),
             term: Some(term),
             endpoint: Some(self.config.endpoint.clone()),
             successor: None,
@@ -614,8 +615,4 @@ fn ignore_unless_session_ended(written: Result<(), Error>) -> Result<(), Error> 
         }
         _ => Ok(()),
     }
-}
-
-fn unix_ms() -> u128 {
-    recorder::unix_time().as_millis()
 }

@@ -2,7 +2,6 @@
 //! Apache Kafka.
 
 use std::net::TcpStream;
-use std::time::UNIX_EPOCH;
 
 use kafka::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
 use kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
@@ -12,6 +11,7 @@ use kafka::{Chunks, ErrorCode};
 use local_cluster::{KafkaCluster, KafkaOptions, KafkaRelease};
 use records::{BatchBuilder, Codec, HEADER_BYTES, compress, crc32c};
 use tests::{Cluster, Mode, eventually, janus, with_cluster_in};
+use util::clock::now_ms;
 
 use crate::support::wire::call;
 
@@ -21,10 +21,6 @@ const LZ4_LINKED: [u8; 3] = [0x40, 0x40, 0xc0];
 
 /// The error code, and the indexes of the rejected records.
 type Outcome = (ErrorCode, Vec<i32>);
-
-fn now_ms() -> i64 {
-    UNIX_EPOCH.elapsed().unwrap().as_millis() as i64
-}
 
 /// Builds a batch as kafka-go does, with the last record's timestamp as the header's maximum. Only
 /// the record at index 1 has a key.

@@ -5,8 +5,9 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::{Duration, UNIX_EPOCH};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 const PARENT: &str = "/dev/shm";
 const PREFIX: &str = "janus-history-";
@@ -25,7 +26,7 @@ pub struct ScratchDirectory {
 impl ScratchDirectory {
     pub fn create() -> io::Result<Self> {
         // Add a timestamp to the name, because process ids repeat across PID namespaces.
-        let nanoseconds = UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
+        let nanoseconds = util::clock::unix_time().as_nanos();
         let path = parent().join(format!("{PREFIX}{}-{nanoseconds}", std::process::id()));
         std::fs::create_dir(&path)?;
         let lock = File::open(&path)?;

@@ -18,8 +18,9 @@ use kafka::messages::{
 use kafka::{DecodeError, EncodeError, ErrorCode, Message, Request};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, lookup_host};
+use util::clock::now_ms;
 
-use crate::credentials::{Credentials, now_ms};
+use crate::credentials::Credentials;
 
 /// The `client.id` that brokers use in their logs and quotas.
 const CLIENT_ID: &str = "janus";

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use authentication::client::{Login, Token};
+use util::clock::now_ms;
 
 const PROTOCOL: &str = "security.protocol";
 const CONTROLLER_PROTOCOL: &str = "janus.controller.security.protocol";
@@ -166,10 +167,6 @@ impl Credentials {
         }
         settings.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
     }
-}
-
-pub(crate) fn now_ms() -> i64 {
-    jiff::Timestamp::now().as_millisecond()
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Parses a position in a topic: earliest, latest, an absolute or relative offset, or a time.
 
 use std::str::FromStr;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use jiff::civil::DateTime;
 use jiff::fmt::friendly::SpanParser;
@@ -35,7 +35,7 @@ impl FromStr for Position {
     type Err = InvalidPosition;
 
     fn from_str(text: &str) -> Result<Self, InvalidPosition> {
-        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+        let now = util::clock::unix_time();
         parse(text, now).ok_or_else(|| InvalidPosition(text.to_owned()))
     }
 }

@@ -101,7 +101,7 @@ impl Writer {
             .and_then(|it| metadata.brokers.iter().find(|broker| broker.node_id == it.leader_id));
         let leader = leader.context("the partition has no leader")?;
         let mut batch = BatchBuilder::new(0);
-        batch.push_next(jiff::Timestamp::now().as_millisecond(), None, Some(b"hang"));
+        batch.push_next(util::clock::now_ms(), None, Some(b"hang"));
         let data =
             PartitionProduceData { index: self.partition, records: Some(batch.build()?.into()) };
         let request = ProduceRequest {

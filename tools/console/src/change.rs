@@ -1,7 +1,6 @@
 //! Cluster changes that users request from the web page. Each request names its target.
 
 use std::collections::BTreeMap;
-use std::time::UNIX_EPOCH;
 
 use admin_client::placement::{balance, place};
 use admin_client::{
@@ -121,7 +120,7 @@ impl ClusterMonitor {
             Change::Produce { topic, partition, key, value, headers } => {
                 let record = Record {
                     offset: 0,
-                    timestamp: UNIX_EPOCH.elapsed()?.as_millis() as i64,
+                    timestamp: util::clock::now_ms(),
                     key: key.map(Bytes::from),
                     value: value.map(Bytes::from),
                     headers: headers

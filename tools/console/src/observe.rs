@@ -348,7 +348,7 @@ impl ClusterMonitor {
 
 /// Milliseconds since 1970.
 pub(crate) fn now_ms() -> u64 {
-    recorder::unix_time().as_millis() as u64
+    util::clock::unix_time().as_millis() as u64
 }
 
 fn poll_backoff(took: Duration, least: Duration) -> Duration {

@@ -6,7 +6,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use admin_client::Bootstrap;
 use anyhow::{Context, ensure};
@@ -182,7 +182,7 @@ impl Shop {
             first_offsets[topic.index()] =
                 client::log_end_offsets(&options.bootstrap, &settings, topic.name(), count).await?;
         }
-        let unix = UNIX_EPOCH.elapsed().unwrap_or_default();
+        let unix = util::clock::unix_time();
         let mut remarks = Vec::new();
         if let Some(plan) = &options.input {
             remarks.extend(input_remarks(plan));

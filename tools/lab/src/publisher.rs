@@ -34,7 +34,7 @@ pub struct RunClock {
 impl RunClock {
     /// Starts the clock at zero.
     pub fn start() -> RunClock {
-        let unix = recorder::unix_time();
+        let unix = util::clock::unix_time();
         RunClock { start: Instant::now(), start_unix_us: unix.as_micros() as u64 }
     }
 

@@ -153,7 +153,7 @@ impl ControllerService {
     /// applied `published` is reported at `committed`, because the raft entries in between hold no
     /// metadata.
     fn observers(&self, published: Offset, committed: Offset) -> Vec<grpc::QuorumMember> {
-        let now_ms = crate::term::unix_ms();
+        let now_ms = util::clock::now_ms();
         let timestamp = |age_ms: u64| now_ms.saturating_sub_unsigned(age_ms);
         let end = |applied: Offset| if applied < published { applied } else { committed };
         Vec::from_iter(self.heartbeats.broker_progress().into_iter().map(|it| grpc::QuorumMember {

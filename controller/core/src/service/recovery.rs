@@ -286,7 +286,7 @@ impl ControllerService {
             return rejected(format!("generation {generation} has already been used"));
         }
         warn!("Recovering the metadata from a copy, in generation {generation}");
-        let now = recorder::unix_time();
+        let now = util::clock::unix_time();
         Ok(bootstrap(&self.multiplexer, recovered_records(&image, generation, now), generation)
             .await?)
     }

@@ -29,7 +29,7 @@ pub(super) struct Batch {
 impl Batch {
     pub(super) fn new(value_bytes: usize, records: u64) -> Result<Self> {
         let (mut builder, mut values) = (BatchBuilder::new(0), ValueGenerator::new(value_bytes));
-        let now_ms = std::time::UNIX_EPOCH.elapsed()?.as_millis() as i64;
+        let now_ms = util::clock::now_ms();
         for sequence in 0..records {
             let value = values.value(sequence, Header { run: 0, sequence, intended_us: 0 });
             builder.push_next(now_ms, None, Some(value));

@@ -1,8 +1,6 @@
 //! `janus transactions`: lists, describes and aborts transactions, which block `read_committed`
 //! consumers while they are open.
 
-use std::time::UNIX_EPOCH;
-
 use admin_client::PartitionName;
 use admin_client::transactions::Transaction;
 use anyhow::{Result, bail};
@@ -211,6 +209,6 @@ fn table(transactions: &[Transaction], partitions: fn(&[String]) -> String) -> T
 }
 
 fn format_elapsed(timestamp_ms: i64) -> String {
-    let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+    let now_ms = util::clock::unix_time().as_millis() as u64;
     duration(now_ms.saturating_sub(timestamp_ms.max(0) as u64))
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::{Instant, UNIX_EPOCH};
+use std::time::Instant;
 
 use util::locks;
 
@@ -134,7 +134,7 @@ impl Progress {
 
 impl Recording {
     pub fn start() -> Self {
-        let unix = UNIX_EPOCH.elapsed().unwrap_or_default();
+        let unix = util::clock::unix_time();
         Self {
             start: Instant::now(),
             start_unix_ms: unix.as_millis() as i64,

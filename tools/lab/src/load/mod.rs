@@ -252,7 +252,7 @@ impl Load {
         )
         .await?;
 
-        let unix = recorder::unix_time();
+        let unix = util::clock::unix_time();
         let gaps = || Arc::new(Mutex::new(GapTracker::new(partitions as usize)));
         let mut sends = Vec::new();
         sends.resize_with(options.producers, || Mutex::new(SendLog::default()));

@@ -284,7 +284,7 @@ async fn run_repeat(
         }
         Err(error) => (repeat::inconclusive_result(&repeat, &error), None),
     };
-    cycle.ended_ms = jiff::Timestamp::now().as_millisecond();
+    cycle.ended_ms = util::clock::now_ms();
     cycle.build = build;
     cycle.infer_incomplete_metrics();
     plan.folder.save_result(&cycle, history.as_ref(), cycle.read_back)?;
