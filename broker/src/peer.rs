@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authentication::client::Login;
-use bytes::{Buf, Bytes, BytesMut};
+use connection::{Connection, SaslVersions};
 use grpc::auth::{Credentials, Role};
 use kafka::messages::describe_configs::DescribeConfigsResource;
 use kafka::messages::{
@@ -21,11 +21,8 @@ use kafka::{ErrorCode, Request, Str};
 use metadata::{BrokerId, ClusterImage};
 use net::resolver;
 use telemetry::LogRateLimiter;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::timeout;
 
-use crate::blocking;
-use crate::clock::now_ms;
 use crate::control::ImagePublisher;
 
 /// The SASL mechanism that only brokers use.
@@ -34,6 +31,7 @@ pub const MECHANISM: &str = "JANUS";
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
 const TLS_TIMEOUT: Duration = Duration::from_secs(3);
 const PREFETCH_INTERVAL: Duration = Duration::from_secs(1);
+const SASL_VERSIONS: SaslVersions = SaslVersions { handshake: 1, authenticate: 2 };
 /// The resource type of a broker in DescribeConfigs.
 const BROKER_RESOURCE: i8 = 4;
 /// The size limit for a response from another broker. It exceeds any fetch that a broker requests.
@@ -90,14 +88,20 @@ impl PeerError {
     }
 }
 
-pub struct PeerConnection {
-    stream: tls::Stream,
-    received: BytesMut,
-    client_id: Str,
-    correlation_id: i32,
-    /// The correlation ids and deadlines of the in-flight requests, oldest first.
-    in_flight: std::collections::VecDeque<(i32, Instant)>,
+impl From<connection::Error> for PeerError {
+    fn from(error: connection::Error) -> Self {
+        use connection::Error;
+        match error {
+            Error::Io(error) => Self::Io(error),
+            Error::TimedOut(_) => Self::TimedOut,
+            Error::Login(error) => Self::Login(error),
+            Error::LoginRejected { code, .. } => Self::Refused(code),
+            other => Self::Garbled(other.to_string()),
+        }
+    }
 }
+
+pub struct PeerConnection(Connection);
 
 impl PeerConnection {
     /// Connects to a broker's inter-broker endpoint and authenticates as this broker.
@@ -137,29 +141,15 @@ impl PeerConnection {
                 timeout(TLS_TIMEOUT, handshake).await.map_err(|_| PeerError::TimedOut)??
             }
         };
-        let mut connection = Self::from_stream(stream, options.me);
+        let client_id = Str::from(format!("broker-{}", options.me));
+        let mut connection = Self(Connection::new(stream, client_id, FRAME_BYTES_MAX));
         if let Some(login) = &options.security.login {
-            connection.log_in(login.clone()).await?;
+            connection.0.log_in(login.clone(), SASL_VERSIONS, CONNECT_TIMEOUT).await?;
         }
         match connection.verify_identity(options, to).await? {
             Some(found) => Err(PeerError::WrongPeer { endpoint: endpoint.into(), found }),
             None => Ok(connection),
         }
-    }
-
-    async fn log_in(&mut self, login: Login) -> Result<(), PeerError> {
-        let mechanism = Str::from_static(login.mechanism().name());
-        let started = blocking::run(move || login.start(now_ms(), tls::http::fetch));
-        let (mut exchange, first) = started.await.map_err(io::Error::other)??;
-        check_error_code(self.call(&SaslHandshakeRequest { mechanism }, 1).await?.error_code)?;
-        let mut next = Some(first);
-        while let Some(message) = next {
-            let response =
-                self.call(&SaslAuthenticateRequest { auth_bytes: message.into() }, 2).await?;
-            check_error_code(response.error_code)?;
-            next = exchange.step(&response.auth_bytes)?;
-        }
-        Ok(())
     }
 
     /// Authenticates as this broker and verifies the peer's cluster id and node id, in two round
@@ -214,83 +204,19 @@ impl PeerConnection {
         check_error_code(node.error_code).map(|()| None)
     }
 
-    fn from_stream(stream: tls::Stream, me: BrokerId) -> Self {
-        Self {
-            stream,
-            received: BytesMut::new(),
-            client_id: Str::from(format!("broker-{me}")),
-            correlation_id: 0,
-            in_flight: std::collections::VecDeque::new(),
-        }
-    }
-
-    async fn call<R: Request>(
-        &mut self,
-        request: &R,
-        version: i16,
-    ) -> Result<R::Response, PeerError> {
-        self.send(request, version, CONNECT_TIMEOUT).await?;
-        self.receive::<R>(version).await
-    }
-
-    /// Sends a request. A later [`PeerConnection::receive`] returns the response, which must arrive
-    /// within `time_limit` from now.
+    /// See [`Connection::send`].
     pub async fn send<R: Request>(
         &mut self,
         request: &R,
         version: i16,
-        time_limit: Duration,
+        timeout: Duration,
     ) -> Result<(), PeerError> {
-        let deadline = Instant::now() + time_limit;
-        self.correlation_id = self.correlation_id.wrapping_add(1);
-        let frame = kafka::encode_request(
-            self.correlation_id,
-            Some(self.client_id.clone()),
-            request,
-            version,
-        )
-        .map_err(|error| PeerError::Garbled(error.to_string()))?;
-        let written = timeout_at(deadline, self.stream.write_all_buf(&mut frame.to_bytes())).await;
-        written.map_err(|_| PeerError::TimedOut)??;
-        timeout_at(deadline, self.stream.flush()).await.map_err(|_| PeerError::TimedOut)??;
-        self.in_flight.push_back((self.correlation_id, deadline));
-        Ok(())
+        Ok(self.0.send(request, version, timeout).await?)
     }
 
-    /// Waits for the response to the oldest request. Cancel-safe: received bytes are kept, and
-    /// calling it again does not extend the deadline.
+    /// See [`Connection::receive`]. Cancel-safe.
     pub async fn receive<R: Request>(&mut self, version: i16) -> Result<R::Response, PeerError> {
-        let oldest = self.in_flight.front().copied();
-        let (due, deadline) =
-            oldest.ok_or_else(|| PeerError::Garbled("no request is in flight".into()))?;
-        let frame = timeout_at(deadline, self.read_frame()).await;
-        let frame = frame.map_err(|_| PeerError::TimedOut)??;
-        self.in_flight.pop_front();
-        kafka::decode_response::<R>(frame, due, version)
-            .map_err(|error| PeerError::Garbled(error.to_string()))
-    }
-
-    async fn read_frame(&mut self) -> Result<Bytes, PeerError> {
-        loop {
-            if let Some(prefix) = self.received.first_chunk::<4>() {
-                let length = i32::from_be_bytes(*prefix);
-                let length = usize::try_from(length)
-                    .ok()
-                    .filter(|length| *length <= FRAME_BYTES_MAX)
-                    .ok_or_else(|| PeerError::Garbled(format!("a frame of {length} bytes")))?;
-                if self.received.len() >= 4 + length {
-                    self.received.advance(4);
-                    let frame = self.received.split_to(length).freeze();
-                    return Ok(frame);
-                }
-                self.received.reserve(4 + length - self.received.len());
-            } else {
-                self.received.reserve(4 << 10);
-            }
-            if self.stream.read_buf(&mut self.received).await? == 0 {
-                return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
-            }
-        }
+        Ok(self.0.receive::<R>(version).await?)
     }
 }
 
@@ -343,30 +269,5 @@ fn check_error_code(code: i16) -> Result<(), PeerError> {
     match ErrorCode::from(code) {
         ErrorCode::None => Ok(()),
         code => Err(PeerError::Refused(code)),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use kafka::messages::FetchRequest;
-    use tokio::net::{TcpListener, TcpStream};
-
-    use super::*;
-
-    #[tokio::test]
-    async fn a_request_times_out_even_if_receive_is_cancelled_repeatedly() {
-        let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let stream = TcpStream::connect(silent.local_addr().unwrap()).await.unwrap();
-        let mut connection = PeerConnection::from_stream(stream.into(), 1);
-        let time_limit = Duration::from_millis(100);
-        connection.send(&FetchRequest::default(), 17, time_limit).await.unwrap();
-        let response = loop {
-            tokio::select! {
-                response = connection.receive::<FetchRequest>(17) => break response,
-                // Keep cancelling `receive` before its time limit. It must still time out.
-                () = tokio::time::sleep(time_limit / 10) => {}
-            }
-        };
-        assert!(matches!(response, Err(PeerError::TimedOut)));
     }
 }

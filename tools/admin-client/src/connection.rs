@@ -5,20 +5,19 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use authentication::client::Login;
-use bytes::{Bytes, BytesMut};
+use connection::{Error, SaslVersions};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use kafka::messages::{
     ApiVersionsRequest, ApiVersionsResponse, MetadataResponse, SaslAuthenticateRequest,
     SaslHandshakeRequest,
 };
-use kafka::{DecodeError, EncodeError, ErrorCode, Message, Request};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use kafka::{DecodeError, EncodeError, ErrorCode, Request};
 use tokio::net::{TcpStream, lookup_host};
-use util::clock::now_ms;
+use tokio::time::Instant;
 
 use crate::credentials::Credentials;
 
@@ -28,8 +27,6 @@ const CLIENT_ID: &str = "janus";
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 /// How long to try one IP address of a host name before also trying the next one.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
-/// The first two bytes of a TLS alert.
-const TLS_ALERT: usize = 0x1503;
 
 /// Why a request got no response.
 #[derive(Debug, thiserror::Error)]
@@ -51,17 +48,34 @@ pub enum ClientError {
     Malformed { address: String, message: &'static str, source: DecodeError },
 }
 
+impl ClientError {
+    fn new(address: &str, error: Error) -> Self {
+        let unreachable = |source| Self::Unreachable { address: address.into(), source };
+        match error {
+            Error::Io(source) => unreachable(source),
+            Error::TimedOut(_) => unreachable(io::Error::new(io::ErrorKind::TimedOut, error)),
+            Error::TlsRequired | Error::ResponseSize(_) | Error::NoRequest => {
+                unreachable(io::Error::other(error))
+            }
+            Error::Encode(source) => Self::Encode { address: address.into(), source },
+            Error::Decode { message, source } => {
+                Self::Malformed { address: address.into(), message, source }
+            }
+            Error::Login(_) | Error::LoginRejected { .. } => rejected(address, &error.to_string()),
+        }
+    }
+}
+
 type Result<T> = std::result::Result<T, ClientError>;
 
 /// A connection to a broker. It must not be reused after an error.
 #[derive(Debug)]
 pub struct Connection {
     address: String,
-    stream: tls::Stream,
+    inner: connection::Connection,
     timeout: Duration,
     /// API key -> the versions that the broker serves.
     versions: BTreeMap<i16, (i16, i16)>,
-    correlation_id: i32,
     login: Option<Arc<Login>>,
     /// When the SASL session must be renewed.
     reauthenticate_at: Option<Instant>,
@@ -135,22 +149,20 @@ impl Connection {
         };
         let mut connection = Self {
             address: address.into(),
-            stream,
+            inner: connection::Connection::new(stream, CLIENT_ID.into(), RESPONSE_BYTES_MAX),
             timeout,
             versions: BTreeMap::new(),
-            correlation_id: 0,
             login: credentials.login.clone(),
             reauthenticate_at: None,
         };
         let served = connection.negotiate().await.map_err(|error| match error {
             // Detect a TLS failure: the listener requires TLS, or it rejected our certificate,
             // which TLS 1.3 reports only after the handshake.
-            ClientError::Unreachable { source, .. }
-                if source.kind() == io::ErrorKind::InvalidData =>
-            {
+            Error::TlsRequired => rejected(address, &error.to_string()),
+            Error::Io(source) if source.kind() == io::ErrorKind::InvalidData => {
                 rejected(address, &source.to_string())
             }
-            other => other,
+            other => ClientError::new(address, other),
         })?;
         connection.versions = served
             .api_keys
@@ -192,124 +204,49 @@ impl Connection {
         if self.reauthenticate_at.is_some_and(|at| at <= Instant::now()) {
             self.authenticate().await?;
         }
-        self.send(request).await
+        let response = self.inner.call(request, self.version_of::<R>()?, self.timeout).await;
+        response.map_err(|error| ClientError::new(&self.address, error))
     }
 
     /// Performs SASL authentication. Returns a boxed future, so that the generic callers do not
     /// compile a copy of the SASL exchange for each Kafka request type.
     fn authenticate(&mut self) -> futures::future::BoxFuture<'_, Result<()>> {
         Box::pin(async {
-            match self.login.clone() {
-                Some(login) => self.log_in(login).await,
-                None => Ok(()),
-            }
+            let Some(login) = self.login.as_deref().cloned() else { return Ok(()) };
+            let versions = SaslVersions {
+                handshake: self.version_of::<SaslHandshakeRequest>()?,
+                authenticate: self.version_of::<SaslAuthenticateRequest>()?,
+            };
+            let renew_at = self.inner.log_in(login, versions, self.timeout).await;
+            self.reauthenticate_at = renew_at.map_err(|it| ClientError::new(&self.address, it))?;
+            Ok(())
         })
     }
 
-    async fn log_in(&mut self, login: Arc<Login>) -> Result<()> {
-        let address = self.address.clone();
-        let failed = |reason: &dyn ToString| rejected(&address, &reason.to_string());
-        let mechanism = login.mechanism().name();
-        let started =
-            tokio::task::spawn_blocking(move || login.start(now_ms(), tls::http::fetch)).await;
-        let (mut exchange, first) = started.map_err(|it| failed(&it))?.map_err(|it| failed(&it))?;
-        let handshake = self.send(&SaslHandshakeRequest { mechanism: mechanism.into() }).await?;
-        if handshake.error_code != ErrorCode::None.code() {
-            if handshake.mechanisms.is_empty() {
-                return Err(failed(
-                    &"the listener does not use SASL (security.protocol SSL or PLAINTEXT)",
-                ));
-            }
-            let enabled: Vec<&str> = handshake.mechanisms.iter().map(|it| &**it).collect();
-            return Err(failed(&format!(
-                "the listener does not accept {mechanism}; its SASL mechanisms are [{}]",
-                enabled.join(", ")
-            )));
-        }
-        let mut next = Some(first);
-        while let Some(bytes) = next {
-            let sent_at = Instant::now();
-            let response = self.send(&SaslAuthenticateRequest { auth_bytes: bytes.into() }).await?;
-            let error = ErrorCode::from(response.error_code);
-            if error != ErrorCode::None {
-                return Err(failed(&response.error_message.as_deref().unwrap_or(error.message())));
-            }
-            let lifetime_ms = u64::try_from(response.session_lifetime_ms).ok().filter(|ms| *ms > 0);
-            self.reauthenticate_at =
-                lifetime_ms.and_then(|ms| sent_at.checked_add(Duration::from_millis(ms / 5 * 4)));
-            // Run SCRAM's slow key derivation on a blocking thread, so that this task's other
-            // requests do not time out.
-            let step = move || exchange.step(&response.auth_bytes).map(|next| (exchange, next));
-            let stepped = tokio::task::spawn_blocking(step).await;
-            (exchange, next) = stepped.map_err(|it| failed(&it))?.map_err(|it| failed(&it))?;
-        }
-        Ok(())
-    }
-
-    async fn send<R: Request>(&mut self, request: &R) -> Result<R::Response> {
+    /// The newest version of a request that both sides support.
+    fn version_of<R: Request>(&self) -> Result<i16> {
         let unsupported =
             || ClientError::Unsupported { address: self.address.clone(), message: R::NAME };
         let (min, max) = *self.versions.get(&R::API_KEY).ok_or_else(unsupported)?;
         let version = max.min(*R::VERSIONS.end());
-        if version < min.max(*R::VERSIONS.start()) {
-            return Err(unsupported());
-        }
-        let frame = self.exchange(request, version).await?;
-        self.decode::<R>(frame, version)
+        if version < min.max(*R::VERSIONS.start()) { Err(unsupported()) } else { Ok(version) }
     }
 
     /// Sends ApiVersions. Falls back to version 0 if the broker rejects our version (KIP-511).
-    async fn negotiate(&mut self) -> Result<ApiVersionsResponse> {
+    async fn negotiate(&mut self) -> std::result::Result<ApiVersionsResponse, Error> {
         let request = ApiVersionsRequest {
             client_software_name: CLIENT_ID.into(),
             client_software_version: env!("CARGO_PKG_VERSION").into(),
         };
         let newest = *ApiVersionsRequest::VERSIONS.end();
-        let frame = self.exchange(&request, newest).await?;
+        self.inner.send(&request, newest, self.timeout).await?;
+        let frame = self.inner.receive_frame().await?;
         // Read the error code before decoding: in every ApiVersions version it follows the 4-byte
         // correlation ID.
-        if frame.get(4..6) != Some(&ErrorCode::UnsupportedVersion.code().to_be_bytes()) {
-            return self.decode::<ApiVersionsRequest>(frame, newest);
+        if frame.bytes.get(4..6) != Some(&ErrorCode::UnsupportedVersion.code().to_be_bytes()) {
+            return frame.decode::<ApiVersionsRequest>(newest);
         }
-        let frame = self.exchange(&ApiVersionsRequest::default(), 0).await?;
-        self.decode::<ApiVersionsRequest>(frame, 0)
-    }
-
-    /// Sends a request and reads its response frame.
-    async fn exchange<R: Request>(&mut self, request: &R, version: i16) -> Result<Bytes> {
-        self.correlation_id = self.correlation_id.wrapping_add(1);
-        let frame =
-            kafka::encode_request(self.correlation_id, Some(CLIENT_ID.into()), request, version)
-                .map_err(|source| ClientError::Encode { address: self.address.clone(), source })?;
-        let answer = io_timeout(self.timeout, self.round_trip(&frame.to_bytes())).await;
-        answer.map_err(|source| ClientError::Unreachable { address: self.address.clone(), source })
-    }
-
-    async fn round_trip(&mut self, frame: &[u8]) -> io::Result<Bytes> {
-        self.stream.write_all(frame).await?;
-        self.stream.flush().await?;
-        let length = self.stream.read_u32().await? as usize;
-        if length >> 16 == TLS_ALERT {
-            let reason = "the listener requires TLS (security.protocol SSL or SASL_SSL)";
-            return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
-        }
-        if length > RESPONSE_BYTES_MAX {
-            let reason = format!(
-                "invalid response size of {length} bytes; check that this is a plaintext Kafka \
-                 listener"
-            );
-            return Err(io::Error::other(reason));
-        }
-        let mut body = BytesMut::zeroed(length);
-        self.stream.read_exact(&mut body).await?;
-        Ok(body.freeze())
-    }
-
-    fn decode<R: Request>(&self, frame: Bytes, version: i16) -> Result<R::Response> {
-        kafka::decode_response::<R>(frame, self.correlation_id, version).map_err(|source| {
-            let message = R::Response::NAME;
-            ClientError::Malformed { address: self.address.clone(), message, source }
-        })
+        self.inner.call(&ApiVersionsRequest::default(), 0, self.timeout).await
     }
 }
 
@@ -333,6 +270,7 @@ async fn io_timeout<T>(
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::AsyncWriteExt as _;
     use tokio::net::TcpListener;
 
     use super::*;
