@@ -6,7 +6,7 @@ use health::{Mode, Role};
 
 use crate::INSTALL_DIRECTORY;
 use crate::description::{Deployment, FIRST_CONTROLLER_ID, Host};
-use crate::java::{FIND_ZOOKEEPER, LOGGING};
+use crate::java::LOGGING;
 use crate::keys::needs_security_key;
 use crate::secure::{DEDICATED_ENSEMBLE, server_settings};
 
@@ -71,7 +71,6 @@ impl Deployment {
         }
         if self.ensemble_hosts.contains(&host.name) {
             files.extend(self.zookeeper_files(index));
-            files.push(("find-zookeeper", FIND_ZOOKEEPER.to_owned()));
             files.extend(LOGGING.map(|(name, text)| (name, text.to_owned())));
         }
         files

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use config::setting;
+use deployment::java::Search;
 use deployment::{Deployment, InitOptions, UpdateOptions};
 use health::Mode;
 use serde_json::json;
@@ -17,6 +18,8 @@ pub(crate) enum Deploy {
     Init(Init),
     Update(Update),
     Directories(Directories),
+    #[command(name = "zookeeper")]
+    ZooKeeper(ZooKeeper),
 }
 
 /// Write the configuration of every host, with a new cluster ID and secret
@@ -83,6 +86,11 @@ pub(crate) struct Directories {
     config: PathBuf,
 }
 
+/// Print the Java program and the class path for ZooKeeper's systemd unit on this machine
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  janus deploy zookeeper")]
+pub(crate) struct ZooKeeper {}
+
 impl Deploy {
     pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let (deployment, existed) = match self {
@@ -92,6 +100,7 @@ impl Deploy {
             }
             Self::Update(update) => (update.run(common)?, true),
             Self::Directories(directories) => return directories.run(common),
+            Self::ZooKeeper(ZooKeeper {}) => return find_zookeeper(common),
         };
         let output = common.output();
         deployment.warnings.iter().for_each(|warning| output.warn(warning));
@@ -170,6 +179,17 @@ impl Directories {
         );
         Ok(common.output().show_message(&paths, || paths.join("\n"))?)
     }
+}
+
+fn find_zookeeper(common: &GlobalOptions) -> Result<()> {
+    let (search, output) = (Search::of_this_process(), common.output());
+    let class_path = search.zookeeper()?.class_path();
+    let java = search.java_for_service(|it| {
+        output.note(format!("skipping {}, which the ZooKeeper service cannot use", it.display()));
+    })?;
+    let java = java.display().to_string();
+    let document = json!({ "java": java, "class_path": class_path });
+    Ok(output.show_message(&document, || format!("{java}\n{class_path}"))?)
 }
 
 fn trimmed(names: Vec<String>) -> Vec<String> {

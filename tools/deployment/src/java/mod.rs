@@ -1,7 +1,4 @@
 //! Finds Java and ZooKeeper on this machine.
-//!
-//! `find-zookeeper.sh` runs the same search on the hosts of a deployment, but also skips Java
-//! installations that the systemd unit cannot use. The tests check that both searches agree.
 
 use std::cmp::Reverse;
 use std::env;
@@ -13,8 +10,6 @@ use std::path::{Path, PathBuf};
 #[cfg(test)]
 mod tests;
 
-/// The shell script that finds Java and ZooKeeper on a deployed host.
-pub(crate) const FIND_ZOOKEEPER: &str = include_str!("find-zookeeper.sh");
 /// The names and contents of the logging configuration files that must be on the class path of
 /// [`ZooKeeperInstallation::Release`].
 pub const LOGGING: [(&str, &str); 2] = [
@@ -125,13 +120,40 @@ impl Search {
 
     /// Finds the `java` executable.
     pub fn java(&self) -> Result<PathBuf, NotFound> {
+        self.java_where(|_| true)
+    }
+
+    /// Like [`Self::java`], but skips installations that a systemd unit of a deployment cannot use.
+    pub fn java_for_service(&self, on_skip: impl Fn(&Path)) -> Result<PathBuf, NotFound> {
+        self.java_where(|java| {
+            let is_usable = self.is_usable_by_service(java)
+                && java.canonicalize().is_ok_and(|it| self.is_usable_by_service(&it));
+            if !is_usable {
+                on_skip(java);
+            }
+            is_usable
+        })
+    }
+
+    /// The unit hides home and temporary directories, and systemd interprets other characters.
+    fn is_usable_by_service(&self, path: &Path) -> bool {
+        let is_plain = |it: char| it.is_ascii_alphanumeric() || "/._+:-".contains(it);
+        path.strip_prefix(&self.root).is_ok_and(|path| {
+            path.to_str().is_some_and(|it| it.chars().all(is_plain))
+                && !["home", "root", "tmp", "var/tmp"].iter().any(|it| path.starts_with(it))
+        })
+    }
+
+    fn java_where(&self, accepts: impl Fn(&Path) -> bool) -> Result<PathBuf, NotFound> {
         let in_home =
             |(name, homes): Location| (name, homes.iter().map(|it| it.join("bin")).collect());
         let mut places =
             vec![in_home(self.location_from_variable("JAVA_HOME")), ("PATH".into(), self.path())];
         places.extend(JAVA_HOMES.map(|it| in_home(self.location_from_pattern(it))));
-        find_first(places, |bin| Some(bin.join("java")).filter(|it| is_executable(it)))
-            .map_err(NotFound::Java)
+        find_first(places, |bin| {
+            Some(bin.join("java")).filter(|it| is_executable(it) && accepts(it))
+        })
+        .map_err(NotFound::Java)
     }
 
     /// Finds ZooKeeper's jars, falling back to those bundled with Kafka.

@@ -1,7 +1,6 @@
-//! Tests the search for Java and ZooKeeper, and `find-zookeeper.sh`, on fake installations.
+//! Tests the search for Java and ZooKeeper on fake installations.
 
 use std::os::unix::fs::symlink;
-use std::process::Command;
 
 use tempfile::TempDir;
 
@@ -20,9 +19,6 @@ impl FakeMachine {
         let search = Search { root: root.path().canonicalize().unwrap(), variables: Vec::new() };
         let mut machine = Self { search, _root: root };
         machine.set("PATH", "bin");
-        // Provide `readlink`, the only external program that `find-zookeeper.sh` runs.
-        let programs = Search::of_this_process().path().into_iter().map(|it| it.join("readlink"));
-        machine.link("readlink", &programs.into_iter().find(|it| it.exists()).unwrap());
         machine
     }
 
@@ -43,24 +39,15 @@ impl FakeMachine {
         symlink(target, self.search.root.join("bin").join(name)).unwrap();
     }
 
-    fn run_script(&self) -> std::process::Output {
-        let mut script = Command::new("/bin/sh");
-        script.args(["-c", FIND_ZOOKEEPER, "find-zookeeper"]).arg(&self.search.root);
-        script.env_clear().envs(self.search.variables.clone()).output().unwrap()
-    }
-
     /// Searches the fake machine. Returns the Java path and ZooKeeper's class path, or the error,
-    /// without the temporary root prefix. Asserts that `find-zookeeper.sh` agrees.
+    /// without the temporary root prefix.
     #[track_caller]
     fn find(&self) -> String {
         let root = &self.search.root;
         let found = self.search.zookeeper().and_then(|zookeeper| {
             Ok(format!("{}\n{}\n", self.search.java()?.display(), zookeeper.class_path()))
         });
-        let output = self.run_script();
-        assert_eq!(output.status.success(), found.is_ok(), "{output:?}");
         let found = found.unwrap_or_else(|error| format!("error: {error}\n"));
-        assert_eq!(String::from_utf8([output.stdout, output.stderr].concat()).unwrap(), found);
         found.replace(root.to_str().unwrap(), "")
     }
 }
@@ -191,6 +178,5 @@ fn a_deployment_skips_a_java_that_its_unit_cannot_use() {
     machine.link("java", &machine.add("home/me/.sdkman/java/bin/java"));
     machine.set("JAVA_HOME", "home/me/.sdkman/java");
     let usable = machine.add("usr/lib/jvm/jre/bin/java");
-    let found = String::from_utf8(machine.run_script().stdout).unwrap();
-    assert_eq!(found.lines().next(), usable.to_str());
+    assert_eq!(machine.search.java_for_service(|_| {}).unwrap(), usable);
 }
