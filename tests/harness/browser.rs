@@ -1,13 +1,13 @@
 //! A headless Chromium that a test drives: WebDriver, which is JSON over HTTP.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::path::Path;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use ureq::Agent;
+use ureq::http::Request;
 
 use crate::{BackgroundProcess, Program, eventually};
 
@@ -117,11 +117,9 @@ impl Drop for Browser {
         // Close the browser first. Killing only the driver would leave it running.
         if !std::thread::panicking() {
             self.command("DELETE", "", &json!({}));
-        } else if let Ok(mut stream) = TcpStream::connect(&self.address) {
-            let (session, host) = (&self.session, &self.address);
-            let _ = write!(stream, "DELETE /session/{session} HTTP/1.1\r\nHost: {host}\r\n\r\n");
-            let _ = stream.set_read_timeout(Some(Duration::from_secs(5)));
-            let _ = stream.read(&mut [0; 64]);
+        } else {
+            let url = format!("http://{}/session/{}", self.address, self.session);
+            let _ = agent(Duration::from_secs(5)).delete(url).call();
         }
     }
 }
@@ -142,40 +140,22 @@ pub fn http(
     headers: &[(&str, &str)],
     body: &str,
 ) -> (u16, String) {
-    let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).unwrap();
-    let mut head = format!("{method} {path} HTTP/1.1\r\nConnection: close\r\n");
-    if headers.iter().all(|(name, _)| *name != "Host") {
-        head += &format!("Host: {address}\r\n");
-    }
+    let mut request = Request::builder().method(method).uri(format!("http://{address}{path}"));
     for (name, value) in headers {
-        head += &format!("{name}: {value}\r\n");
+        request = request.header(*name, *value);
     }
-    let length = body.len();
-    write!(
-        stream,
-        "{head}Content-Type: application/json\r\nContent-Length: {length}\r\n\r\n{body}"
-    )
-    .unwrap();
-    let mut response = Vec::new();
-    // Read only up to `Content-Length`: the server may ignore `Connection: close`.
-    let body_at = loop {
-        let mut piece = [0; 16 << 10];
-        let read = stream.read(&mut piece).unwrap();
-        response.extend_from_slice(&piece[..read]);
-        let text = String::from_utf8_lossy(&response);
-        let end = text.find("\r\n\r\n").map(|at| at + 4);
-        let length = text.lines().find_map(|line| {
-            let (name, value) = line.split_once(':')?;
-            name.eq_ignore_ascii_case("content-length")
-                .then(|| value.trim().parse::<usize>().ok())?
-        });
-        match (end, length) {
-            (Some(end), Some(length)) if response.len() >= end + length => break end,
-            (Some(end), _) if read == 0 => break end,
-            _ => assert!(read > 0, "{method} {path}: the answer was cut off"),
-        }
+    let agent = agent(RESPONSE_TIMEOUT);
+    let response = match method {
+        "POST" => agent.run(request.header("Content-Type", "application/json").body(body).unwrap()),
+        _ => agent.run(request.body(()).unwrap()),
     };
-    let status = String::from_utf8_lossy(&response[9..12]).parse().unwrap();
-    (status, String::from_utf8_lossy(&response[body_at..]).into_owned())
+    let mut response = response.unwrap_or_else(|error| panic!("{method} {path}: {error}"));
+    let body = response.body_mut().with_config().limit(u64::MAX).read_to_vec().unwrap();
+    (response.status().as_u16(), String::from_utf8_lossy(&body).into_owned())
+}
+
+/// An HTTP client that returns errors and redirects as they are.
+fn agent(timeout: Duration) -> Agent {
+    let config = Agent::config_builder().proxy(None).max_redirects(0).http_status_as_error(false);
+    config.timeout_global(Some(timeout)).build().into()
 }

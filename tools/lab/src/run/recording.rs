@@ -2,18 +2,17 @@
 //! killed server loses its events.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use critical_path::{RecordedEvent, Server};
 use health::{Role, ServerId};
 use recorder::{Cursor, Entry, EventPage, ReplicaSample, Scope};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
+use ureq::Agent;
 
 use super::inject::InjectedFault;
 use crate::publisher::RunClock;
@@ -30,6 +29,19 @@ const EVENTS_MAX: usize = 100_000;
 /// The maximum number of replica state samples kept per server process. At the limit, every second
 /// sample is dropped.
 const SAMPLES_MAX: usize = 4096;
+
+/// It keeps no connection open, which could delay a server's shutdown. It has no overall timeout,
+/// for which it would start a thread per request.
+static HTTP: LazyLock<Agent> = LazyLock::new(|| {
+    let limit = Some(READ_TIMEOUT);
+    let config = Agent::config_builder().proxy(None).max_idle_connections(0);
+    config
+        .timeout_connect(limit)
+        .timeout_recv_response(limit)
+        .timeout_recv_body(limit)
+        .build()
+        .into()
+});
 
 /// The servers' recorded events. Times are in microseconds since the run started.
 #[derive(Debug, Default)]
@@ -147,13 +159,15 @@ impl RecorderClient {
         address: &str,
         Cursor { process, after }: Cursor,
     ) -> Result<EventPage> {
-        let mut stream = TcpStream::connect(address).await?;
-        let query = format!("process={process}&after={after}&topic={}", self.topic);
-        stream.write_all(format!("GET /recorder?{query} HTTP/1.1\r\n\r\n").as_bytes()).await?;
-        let mut response = String::new();
-        stream.take(RESPONSE_BYTES_MAX).read_to_string(&mut response).await?;
-        let (_, body) = response.split_once("\r\n\r\n").context("malformed HTTP response")?;
-        Ok(serde_json::from_str(body)?)
+        let url = format!(
+            "http://{address}/recorder?process={process}&after={after}&topic={}",
+            self.topic
+        );
+        let request = HTTP.get(url);
+        let read = move || {
+            request.call()?.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_vec()
+        };
+        Ok(serde_json::from_slice(&spawn_blocking(read).await??)?)
     }
 }
 
