@@ -46,7 +46,7 @@ pub use fraud::{Alert, Detector, FraudSignal, TimeResolution};
 pub use group::GroupReport;
 pub use picture::{FraudSnapshot, PurchaseRecommendations, ShopSnapshot};
 pub use recommendations::{Offer, Pair, ProductOffers, Recommendations, RecommendationsReport};
-pub use report::{FaultReport, FraudReport, Report, Verdict};
+pub use report::{FaultReport, FraudReport, Report};
 pub use run::{Options, run};
 pub use sales::RecentAction;
 pub use screen::{ProgressEvent, ProgressPrinter, ProgressStats};

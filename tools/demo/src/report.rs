@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use history::VerdictKind;
 use serde::Serialize;
 use util::text::escape;
 use util::words::{count, plural};
@@ -12,19 +13,6 @@ use crate::fraud::FraudSignal;
 use crate::group::GroupReport;
 use crate::recommendations::RecommendationsReport;
 use crate::shoppers::Pattern;
-
-/// The overall result of a demo run: pass, fail or unknown.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Verdict {
-    /// No acknowledged event was lost or duplicated, every consumer group caught up, and writes
-    /// resumed after every fault.
-    Pass,
-    /// A guarantee was violated.
-    Fail,
-    /// No violation was found, but a check could not be completed.
-    Unknown,
-}
 
 /// A fault and its effect on writes.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -67,7 +55,7 @@ pub struct FraudReport {
 /// The results of a run.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Report {
-    pub verdict: Verdict,
+    pub verdict: VerdictKind,
     /// Why the run did not pass. Empty if it passed.
     pub reasons: Vec<String>,
     /// The number of events that the brokers acknowledged.
@@ -97,16 +85,6 @@ pub struct Report {
     /// Informational notes that are printed with the report, such as how the input file was
     /// interpreted.
     pub remarks: Vec<String>,
-}
-
-impl fmt::Display for Verdict {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Verdict::Pass => "PASS",
-            Verdict::Fail => "FAIL",
-            Verdict::Unknown => "UNKNOWN",
-        })
-    }
 }
 
 impl fmt::Display for Report {
@@ -232,7 +210,7 @@ impl Report {
         writeln!(
             f,
             "\n{}: {} acknowledged, {} read back, {} lost, {} duplicated",
-            self.verdict,
+            self.verdict.to_string().to_uppercase(),
             count(self.acknowledged, "event"),
             thousands(self.consumed as f64, 0),
             self.lost,

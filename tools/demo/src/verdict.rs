@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
+use history::VerdictKind;
 use lab::gap::PhaseGap;
 use util::words::plural;
 
@@ -11,7 +12,7 @@ use crate::fraud::FraudSignal;
 use crate::group::GroupReport;
 use crate::ledger::DeliveryTotals;
 use crate::recommendations::RecommendationsReport;
-use crate::report::{FaultReport, FraudReport, Report, Verdict};
+use crate::report::{FaultReport, FraudReport, Report};
 use crate::shoppers::Pattern;
 
 /// The purchases that the fraud detector flagged, and its statistics.
@@ -52,9 +53,9 @@ impl Observations<'_> {
         let broken = self.violations(&faults);
         let unsure = self.inconclusive_reasons(&faults);
         let verdict = match (broken.is_empty(), unsure.is_empty()) {
-            (false, _) => Verdict::Fail,
-            (true, false) => Verdict::Unknown,
-            (true, true) => Verdict::Pass,
+            (false, _) => VerdictKind::Fail,
+            (true, false) => VerdictKind::Unknown,
+            (true, true) => VerdictKind::Pass,
         };
         if self.balance.unknown > 0 {
             self.remarks.push(format!(
@@ -275,7 +276,7 @@ mod tests {
     #[test]
     fn a_clean_run_passes_and_reports_its_gap_precision_and_recall() {
         let report = report_with(|_| {});
-        assert_eq!((report.verdict, report.reasons.len()), (Verdict::Pass, 0));
+        assert_eq!((report.verdict, report.reasons.len()), (VerdictKind::Pass, 0));
         let fault = &report.faults[0];
         assert_eq!((fault.write_gap_ms, fault.partition.as_deref()), (143, Some("topic-2")));
         assert_eq!(report.fraud.precision, Some(0.667));
@@ -318,7 +319,7 @@ mod tests {
         ];
         for change in breaks {
             let report = report_with(change);
-            assert_eq!((report.verdict, report.reasons.len()), (Verdict::Fail, 1), "{report}");
+            assert_eq!((report.verdict, report.reasons.len()), (VerdictKind::Fail, 1), "{report}");
         }
     }
 
@@ -330,7 +331,7 @@ mod tests {
             evidence.faults.push(later);
             evidence.cancelled = true;
         });
-        assert_eq!((report.verdict, report.faults.len()), (Verdict::Pass, 2));
+        assert_eq!((report.verdict, report.faults.len()), (VerdictKind::Pass, 2));
         assert_eq!((report.faults[1].done, report.faults[1].write_gap_ms), (false, 0));
     }
 
@@ -347,12 +348,16 @@ mod tests {
         ];
         for change in unsure {
             let report = report_with(change);
-            assert_eq!((report.verdict, report.reasons.len()), (Verdict::Unknown, 1), "{report}");
+            assert_eq!(
+                (report.verdict, report.reasons.len()),
+                (VerdictKind::Unknown, 1),
+                "{report}"
+            );
         }
         let both = report_with(|evidence| {
             evidence.unread.push("partition 3".to_owned());
             evidence.balance.lost = 1;
         });
-        assert_eq!(both.verdict, Verdict::Fail);
+        assert_eq!(both.verdict, VerdictKind::Fail);
     }
 }

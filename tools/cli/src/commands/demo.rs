@@ -11,11 +11,11 @@ use admin_client::Bootstrap;
 use anyhow::{Context, Result, anyhow};
 use clap::Args;
 use demo::{
-    FaultAction, FaultFuture, Options, ProgressEvent, ProgressPrinter, Report, Topic, Verdict,
-    input,
+    FaultAction, FaultFuture, Options, ProgressEvent, ProgressPrinter, Report, Topic, input,
 };
 use futures::FutureExt;
 use health::{Mode, ServerId};
+use history::VerdictKind;
 use local_cluster::{LocalCluster, ServerSelector, Target, UpOptions, find_binaries};
 use util::{UsageError, locks, text};
 
@@ -140,7 +140,7 @@ impl Demo {
                 () = second_interrupt(&output)? => return Err(anyhow!("interrupted")),
             };
             match page {
-                Some(page) if is_interactive(&output) && report.verdict == Verdict::Pass => {
+                Some(page) if is_interactive(&output) && report.verdict == VerdictKind::Pass => {
                     self.run_until_interrupted(&page, &cluster, report, &output).await
                 }
                 _ => Ok(report),
@@ -333,9 +333,9 @@ fn report_verdict(report: &Report, output: &Output) -> Result<()> {
         _ => print(&report.to_string())?,
     }
     match report.verdict {
-        Verdict::Pass => Ok(()),
-        Verdict::Fail => Err(anyhow!("verification failed: {}", report.reasons.join("; "))),
-        Verdict::Unknown => Err(Inconclusive(format!(
+        VerdictKind::Pass => Ok(()),
+        VerdictKind::Fail => Err(anyhow!("verification failed: {}", report.reasons.join("; "))),
+        VerdictKind::Unknown => Err(Inconclusive(format!(
             "verification was inconclusive: {}",
             report.reasons.join("; ")
         ))

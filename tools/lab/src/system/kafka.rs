@@ -8,12 +8,10 @@ use admin_client::{Bootstrap, Client};
 use anyhow::{Context, Result, bail};
 use async_trait::async_trait;
 use fault_injection::{FaultyDisk, Network, WallClock, find_disk_faults};
-use health::{Mode, Role, ServerId, Status};
+use health::{EnsembleRole, Mode, Role, ServerId, Status, ensemble_role};
 use local_cluster::{KafkaCluster, KafkaOptions, KafkaRelease, Process, find_binaries};
 use rustix::process::Signal as Sent;
 use tempfile::TempDir;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use util::locks::lock;
 
 use super::{
@@ -24,8 +22,6 @@ use crate::experiment::{Experiment, Timeouts, Topology};
 
 /// How long a process may take to exit after SIGKILL or SIGTERM.
 const END_TIMEOUT: Duration = Duration::from_secs(60);
-/// The timeout of a `srvr` request to ZooKeeper.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub struct ApacheKafka {
@@ -236,9 +232,7 @@ impl System for ApacheKafka {
     async fn ensemble_leader(&self) -> Result<Option<ServerId>> {
         let servers = self.with_cluster(|cluster| Ok(cluster.servers().to_vec()))?;
         for server in servers.iter().filter(|server| server.id.role == Role::ZooKeeper) {
-            let endpoint = server.endpoint();
-            let answer = tokio::time::timeout(ANSWER_TIMEOUT, zookeeper_srvr(&endpoint)).await;
-            if answer.is_ok_and(|it| it.is_ok_and(|it| it.contains("Mode: leader"))) {
+            if ensemble_role(&server.endpoint()).await == Some(EnsembleRole::Leader) {
                 return Ok(Some(server.id));
             }
         }
@@ -311,12 +305,4 @@ impl System for ApacheKafka {
     fn settings(&self) -> Vec<(String, String)> {
         self.options.settings.clone()
     }
-}
-
-async fn zookeeper_srvr(endpoint: &str) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect(endpoint).await?;
-    stream.write_all(b"srvr").await?;
-    let mut answer = String::new();
-    stream.take(64 << 10).read_to_string(&mut answer).await?;
-    Ok(answer)
 }
