@@ -1,10 +1,13 @@
 //! The system under test: a cluster of local processes.
 
+use std::sync::Arc;
+
 use admin_client::Bootstrap;
 use anyhow::{Context, Result};
 use async_trait::async_trait;
-use health::Role;
-use tempfile::TempDir;
+use health::{Role, ServerId};
+use lab::system::{Signal, System};
+use local_cluster::log_excerpt;
 
 /// One process of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,21 +44,36 @@ pub trait Cluster: Send {
     /// Returns the settings that this adds.
     async fn launch_tuned(&mut self, brokers: i32, cores: usize) -> Result<Vec<String>>;
 
-    /// The cluster's bootstrap servers. Available after it has been launched.
-    fn bootstrap(&self) -> Result<Bootstrap>;
-
-    /// The cluster's server processes.
-    fn servers(&self) -> Result<Vec<Server>>;
-
-    /// Sends SIGSTOP to all servers.
-    async fn pause(&mut self) -> Result<()>;
-
-    /// Sends SIGCONT to all servers. They may need a while to re-establish their sessions.
-    async fn resume(&mut self) -> Result<()>;
+    /// The servers, from when they are launched until they are stopped.
+    fn system(&self) -> Result<Arc<dyn System>>;
 
     /// Kills every process, including paused ones, and deletes the data. Succeeds if nothing is
     /// running.
     async fn stop(&mut self) -> Result<()>;
+
+    fn bootstrap(&self) -> Result<Bootstrap> {
+        self.system()?.bootstrap()
+    }
+
+    /// The cluster's server processes. Fails if one has exited.
+    fn servers(&self) -> Result<Vec<Server>> {
+        let system = self.system()?;
+        let server = |(id, pid): (ServerId, Option<i32>)| {
+            let log = || system.output_file(id).map(|it| log_excerpt(&it)).unwrap_or_default();
+            let pid = pid.with_context(|| format!("{id} exited unexpectedly\n{}", log()))?;
+            Ok(Server { role: id.role, pid })
+        };
+        system.servers()?.into_iter().map(server).collect()
+    }
+
+    async fn pause(&mut self) -> Result<()> {
+        signal_all(self.system()?, Signal::Pause).await
+    }
+
+    /// The servers may need a while to re-establish their sessions.
+    async fn resume(&mut self) -> Result<()> {
+        signal_all(self.system()?, Signal::Resume).await
+    }
 }
 
 /// A cluster that a scenario can start with its own settings or faults.
@@ -72,8 +90,10 @@ pub trait AdjustableCluster: Cluster {
     async fn pause_last_broker(&mut self) -> Result<()>;
 }
 
-/// A directory for a cluster, deleted on drop.
-pub(crate) fn temporary_directory() -> Result<TempDir> {
-    let folder = tempfile::Builder::new().prefix("janus-bench-").tempdir();
-    folder.context("cannot create a temporary directory")
+/// Sends a signal to every server that has a process.
+pub(crate) async fn signal_all(system: Arc<dyn System>, signal: Signal) -> Result<()> {
+    for (id, _) in system.servers()?.into_iter().filter(|(_, pid)| pid.is_some()) {
+        system.signal(id, signal).await?;
+    }
+    Ok(())
 }

@@ -1,15 +1,16 @@
 //! The Janus cluster to benchmark, in ZooKeeper or raft mode. It is a local cluster like the one
 //! that `janus up` creates, but with Kafka's default settings.
 
-use admin_client::Bootstrap;
+use std::sync::Arc;
+
 use anyhow::{Context, Result};
 use async_trait::async_trait;
-use deployment::secure::{SecurityFiles, admin_credentials};
+use deployment::secure::SecurityFiles;
 use health::{Mode, Role, ServerId};
-use local_cluster::{LocalCluster, StartResult, UpOptions, find_binaries};
-use tempfile::TempDir;
+use lab::system::{JanusCluster, Signal, System};
+use local_cluster::{StartResult, UpOptions, find_binaries};
 
-use crate::cluster::{AdjustableCluster, Cluster, Server, temporary_directory};
+use crate::cluster::{AdjustableCluster, Cluster, signal_all};
 use crate::machine::Machine;
 use crate::probe;
 
@@ -32,56 +33,38 @@ pub struct Janus {
     /// Whether the user has set `num.network.threads`. If so, `launch_tuned` does not override it.
     has_custom_threads: bool,
     security: Option<SecurityFiles>,
-    cluster: LocalCluster,
-    /// While held, keeps other `janus` processes from using the cluster's ports.
-    started: Option<StartResult>,
-    _folder: TempDir,
+    /// The launched cluster, and the reservation of its ports.
+    running: Option<(Arc<JanusCluster>, StartResult)>,
 }
 
 impl Janus {
     /// Configures a cluster without starting it. `settings` override Kafka's defaults.
-    pub fn new(mode: Mode, settings: &[(String, String)]) -> Result<Self> {
-        let folder = temporary_directory()?;
+    pub fn new(
+        mode: Mode,
+        settings: &[(String, String)],
+        security: Option<SecurityFiles>,
+    ) -> Result<Self> {
+        find_binaries()?;
         let defaults = KAFKAS_DEFAULTS.map(|(key, value)| (key.to_owned(), value.to_owned()));
-        let cluster = LocalCluster::new(&folder.path().join("cluster"), find_binaries()?)?;
         // Use the broker's default of one network thread per core. `janus up` would divide the
         // cores among the brokers.
         let threads = ("num.network.threads".to_owned(), Machine::current().cores.to_string());
         let has_custom_threads = settings.iter().any(|it| it.0 == threads.0);
         let settings =
             defaults.into_iter().chain([threads]).chain(settings.iter().cloned()).collect();
-        Ok(Self {
-            mode,
-            settings,
-            has_custom_threads,
-            cluster,
-            started: None,
-            security: None,
-            _folder: folder,
-        })
-    }
-
-    /// Enables TLS, SCRAM and an authorizer if `security` is set.
-    pub fn secured(self, security: Option<SecurityFiles>) -> Result<Self> {
-        let cluster = self.cluster.with_credentials(admin_credentials(security.as_ref())?);
-        Ok(Self { security, cluster, ..self })
+        Ok(Self { mode, settings, has_custom_threads, security, running: None })
     }
 
     fn brokers(&self) -> Result<Vec<ServerId>> {
-        Ok(self
-            .cluster
-            .running_servers()?
-            .into_iter()
-            .filter(|id| id.role == Role::Broker)
-            .collect())
+        Ok(self.system()?.server_ids().into_iter().filter(|id| id.role == Role::Broker).collect())
     }
 
-    async fn launch_with(
-        &mut self,
-        cluster: &LocalCluster,
-        settings: &[(&str, &str)],
-    ) -> Result<()> {
-        self.started = Some(cluster.launch(&self.options(settings)).await?);
+    async fn launch_with(&mut self, options: UpOptions, disk_faults: bool) -> Result<()> {
+        let cluster = Arc::new(JanusCluster::with_options(options, disk_faults)?);
+        match cluster.launch().await {
+            Ok(started) => self.running = Some((cluster, started)),
+            Err(error) => return cluster.down().await.and(Err(error)),
+        }
         Ok(())
     }
 
@@ -118,7 +101,7 @@ impl Cluster for Janus {
     }
 
     async fn launch(&mut self) -> Result<()> {
-        self.launch_with(&self.cluster.clone(), &[]).await
+        self.launch_with(self.options(&[]), false).await
     }
 
     async fn launch_tuned(&mut self, brokers: i32, cores: usize) -> Result<Vec<String>> {
@@ -131,46 +114,19 @@ impl Cluster for Janus {
             zookeepers: (self.mode == Mode::ZooKeeper).then_some(1),
             ..self.options(tuned.as_slice())
         };
-        self.started = Some(self.cluster.launch(&options).await?);
+        self.launch_with(options, false).await?;
         Ok(tuned.iter().map(|(key, value)| format!("{key}={value}")).collect())
     }
 
-    fn bootstrap(&self) -> Result<Bootstrap> {
-        self.cluster.bootstrap()
-    }
-
-    fn servers(&self) -> Result<Vec<Server>> {
-        let state = self.cluster.state()?;
-        let servers = state.servers.iter().map(|server| {
-            let process = server.process.as_ref().filter(|process| process.is_alive());
-            let process = process.with_context(|| {
-                format!("{} exited unexpectedly\n{}", server.id, self.cluster.log_tail(server.id))
-            })?;
-            Ok(Server { role: server.id.role, pid: process.pid })
-        });
-        servers.collect()
-    }
-
-    async fn pause(&mut self) -> Result<()> {
-        for id in self.cluster.running_servers()? {
-            self.cluster.pause(id).await?;
-        }
-        Ok(())
-    }
-
-    async fn resume(&mut self) -> Result<()> {
-        for id in self.cluster.running_servers()? {
-            self.cluster.resume(id).await?;
-        }
-        Ok(())
+    fn system(&self) -> Result<Arc<dyn System>> {
+        Ok(self.running.as_ref().context("the Janus cluster is not running")?.0.clone())
     }
 
     async fn stop(&mut self) -> Result<()> {
-        for id in self.cluster.running_servers()? {
-            self.cluster.kill(id).await?;
-        }
-        self.started = None;
-        self.cluster.wipe().await
+        let Ok(system) = self.system() else { return Ok(()) };
+        signal_all(system.clone(), Signal::Kill).await?;
+        self.running = None;
+        system.down().await
     }
 }
 
@@ -178,14 +134,14 @@ impl Cluster for Janus {
 impl AdjustableCluster for Janus {
     async fn serve_with(&mut self, settings: &[(&str, &str)]) -> Result<()> {
         self.prepare().await?;
-        self.launch_with(&self.cluster.clone(), settings).await?;
+        self.launch_with(self.options(settings), false).await?;
         probe::wait_until_serving(&self.bootstrap()?).await
     }
 
     async fn serve_with_slow_syncs(&mut self, delay_ms: u32) -> Result<()> {
         self.prepare().await?;
-        let cluster = self.cluster.clone().with_disk_faults()?;
-        self.launch_with(&cluster, &[]).await?;
+        self.launch_with(self.options(&[]), true).await?;
+        let cluster = self.system()?;
         for disk in self.brokers()?.into_iter().filter_map(|id| cluster.faulty_disk(id)) {
             std::fs::write(&disk.trouble, format!("slow-sync {delay_ms}"))
                 .with_context(|| format!("cannot write {}", disk.trouble.display()))?;
@@ -195,6 +151,6 @@ impl AdjustableCluster for Janus {
 
     async fn pause_last_broker(&mut self) -> Result<()> {
         let broker = self.brokers()?.pop().context("no broker is running")?;
-        self.cluster.pause(broker).await.map(drop)
+        self.system()?.signal(broker, Signal::Pause).await
     }
 }

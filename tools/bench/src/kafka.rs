@@ -1,40 +1,32 @@
 //! The Apache Kafka cluster to compare with: three brokers, and three controllers or ZooKeepers.
 
-use std::fs;
+use std::sync::Arc;
 
-use admin_client::Bootstrap;
 use anyhow::{Context, Result};
 use async_trait::async_trait;
-use local_cluster::{KafkaCluster, KafkaOptions, KafkaRelease};
-use tempfile::TempDir;
+use lab::system::{ApacheKafka, System};
+use local_cluster::{KafkaOptions, KafkaRelease};
 
-use crate::cluster::{Cluster, Server, temporary_directory};
+use crate::cluster::Cluster;
 
 /// An Apache Kafka cluster with upstream defaults.
 #[derive(Debug)]
 pub struct Kafka {
     options: KafkaOptions,
     version: String,
-    folder: TempDir,
-    cluster: Option<KafkaCluster>,
+    cluster: Option<Arc<ApacheKafka>>,
 }
 
 impl Kafka {
     /// Locates the jars of the Kafka release.
     pub fn new(options: KafkaOptions) -> Result<Self> {
         let version = options.version()?;
-        Ok(Self { options, version, folder: temporary_directory()?, cluster: None })
+        Ok(Self { options, version, cluster: None })
     }
 
     async fn create(&mut self, options: KafkaOptions) -> Result<()> {
         self.stop().await?;
-        self.cluster =
-            Some(KafkaCluster::create(&self.folder.path().join("cluster"), options).await?);
-        Ok(())
-    }
-
-    fn cluster(&self) -> Result<&KafkaCluster> {
-        self.cluster.as_ref().context("the Apache Kafka cluster is not initialized")
+        self.cluster.insert(Arc::new(ApacheKafka::with_options(options)?)).format().await
     }
 }
 
@@ -79,42 +71,21 @@ impl Cluster for Kafka {
     }
 
     async fn launch(&mut self) -> Result<()> {
-        self.cluster.as_mut().context("the Apache Kafka cluster is not initialized")?.start_all()
-    }
-
-    fn bootstrap(&self) -> Result<Bootstrap> {
-        Ok(self.cluster()?.bootstrap())
-    }
-
-    fn servers(&self) -> Result<Vec<Server>> {
-        let cluster = self.cluster()?;
-        let server = |id: health::ServerId| {
-            Ok(Server { role: id.role, pid: cluster.running_process(id)?.pid })
-        };
-        cluster.servers().iter().map(|it| server(it.id)).collect()
-    }
-
-    async fn pause(&mut self) -> Result<()> {
-        let cluster = self.cluster()?;
-        for server in cluster.servers() {
-            cluster.pause(server.id).await?;
+        let system = self.system()?;
+        for id in system.server_ids() {
+            system.start(id).await?;
         }
         Ok(())
     }
 
-    async fn resume(&mut self) -> Result<()> {
-        let cluster = self.cluster()?;
-        for server in cluster.servers() {
-            cluster.resume(server.id).await?;
-        }
-        Ok(())
+    fn system(&self) -> Result<Arc<dyn System>> {
+        Ok(self.cluster.clone().context("the Apache Kafka cluster is not initialized")?)
     }
 
     async fn stop(&mut self) -> Result<()> {
-        // Dropping the cluster kills its processes.
-        let Some(cluster) = self.cluster.take() else { return Ok(()) };
-        drop(cluster);
-        let folder = self.folder.path().join("cluster");
-        fs::remove_dir_all(&folder).with_context(|| format!("cannot remove {}", folder.display()))
+        match self.cluster.take() {
+            Some(cluster) => cluster.down().await,
+            None => Ok(()),
+        }
     }
 }

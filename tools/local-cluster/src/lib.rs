@@ -57,6 +57,7 @@ pub use start::{StartResult, UpOptions};
 pub use state::{ClusterState, Server};
 pub use stop::StopResult;
 pub use switch::{OutdatedLine, SwitchOutcome};
+pub use tail::log_excerpt;
 pub use target::{ServerSelector, Target};
 pub use zookeeper::can_start_zookeeper;
 

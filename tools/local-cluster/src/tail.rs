@@ -8,7 +8,7 @@ const LINES_SHOWN: usize = 15;
 const BYTES_READ: u64 = 16 << 10;
 
 /// The path and the last lines of a log file.
-pub(super) fn log_excerpt(path: &Path) -> String {
+pub fn log_excerpt(path: &Path) -> String {
     let tail = read(path).unwrap_or_else(|error| format!("(cannot read the log: {error})"));
     format!("last lines of {}:\n{tail}", path.display())
 }

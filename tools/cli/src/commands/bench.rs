@@ -187,7 +187,7 @@ impl Run {
         if self.security.files().is_some() {
             self.set.extend(bench::SECURE_SETTINGS.map(|(key, value)| (key.into(), value.into())));
         }
-        let mut janus = Janus::new(self.mode, &self.set)?.secured(self.security.files())?;
+        let mut janus = Janus::new(self.mode, &self.set, self.security.files())?;
         let mut peer = self.peer(peer)?;
         let mut interrupts = Interrupts::new()?;
         let on_progress = |text: &str| output.note(text);
@@ -294,7 +294,7 @@ impl Run {
                 ))
                 .into());
             }
-            Ok(Some(Box::new(Janus::new(mode, &self.set)?.secured(self.security.files())?)))
+            Ok(Some(Box::new(Janus::new(mode, &self.set, self.security.files())?)))
         };
         match peer {
             ComparisonSystem::Kafka43 => kafka(KafkaRelease::Kafka43),

@@ -9,7 +9,9 @@ use anyhow::{Context, Result, bail};
 use async_trait::async_trait;
 use fault_injection::{FaultyDisk, Network, WallClock};
 use health::{Mode, Role, ServerId, Status};
-use local_cluster::{LocalCluster, ServerPaths, ServerSelector, Target, UpOptions, find_binaries};
+use local_cluster::{
+    LocalCluster, ServerPaths, ServerSelector, StartResult, Target, UpOptions, find_binaries,
+};
 use tempfile::TempDir;
 use tokio::time::sleep;
 
@@ -42,8 +44,6 @@ pub struct JanusCluster {
 impl JanusCluster {
     /// Configures a cluster for an experiment, without starting it.
     pub fn new(mode: Mode, experiment: &Experiment) -> Result<Self> {
-        let folder = tempfile::Builder::new().prefix("janus-lab-").tempdir();
-        let folder = folder.context("cannot create a temporary directory")?;
         let (session_ms, timeouts) = janus_timeout_settings(mode, experiment.timeouts);
         let session = experiment.cluster.session_timeout_ms.into_iter().flat_map(session_settings);
         // If the experiment asks for equal timeouts in both modes, set the raft election timeout to
@@ -71,11 +71,8 @@ impl JanusCluster {
             port: Some(0),
             set: set.into_iter().collect(),
         };
-        let mut cluster = LocalCluster::new(&folder.path().join("cluster"), find_binaries()?)?
-            .with_credentials(deployment::secure::admin_credentials(options.security.as_ref())?);
-        if experiment.needs_disk_fault_injection() {
-            cluster = cluster.with_disk_faults()?;
-        }
+        let base = Self::with_options(options, experiment.needs_disk_fault_injection())?;
+        let mut cluster = base.cluster;
         if experiment.needs_proxies() {
             cluster = cluster.with_network_faults();
         }
@@ -85,17 +82,33 @@ impl JanusCluster {
         }
         let cluster = cluster.with_racks(experiment.topology.racks(experiment.cluster.brokers));
         // An explicit setting overrides the experiment's timeout preset.
-        let set = options.set.iter().rev().find(|(key, _)| key == SESSION);
+        let set = base.options.set.iter().rev().find(|(key, _)| key == SESSION);
         let session_ms = set.and_then(|(_, value)| value.parse().ok()).unwrap_or(session_ms);
+        let (switches, topology) = (experiment.switches_the_mode(), experiment.topology.clone());
+        Ok(Self { cluster, session_ms, switches, topology, ..base })
+    }
+
+    /// Configures a cluster without network or clock faults, and does not start it.
+    pub fn with_options(options: UpOptions, disk_faults: bool) -> Result<Self> {
+        let folder = tempfile::Builder::new().prefix("janus-lab-").tempdir();
+        let folder = folder.context("cannot create a temporary directory")?;
+        let cluster = LocalCluster::new(&folder.path().join("cluster"), find_binaries()?)?
+            .with_credentials(deployment::secure::admin_credentials(options.security.as_ref())?);
         Ok(Self {
-            mode,
-            cluster,
+            mode: options.mode.unwrap_or(Mode::Raft),
+            cluster: if disk_faults { cluster.with_disk_faults()? } else { cluster },
+            session_ms: DetectionTimeout::from_settings(&options.set, "", SESSION, 3000).ms,
             options,
-            session_ms,
-            switches: experiment.switches_the_mode(),
-            topology: experiment.topology.clone(),
+            switches: false,
+            topology: Topology::default(),
             _folder: folder,
         })
+    }
+
+    /// Formats and starts the servers, without waiting until they are ready. The result reserves
+    /// their ports.
+    pub async fn launch(&self) -> Result<StartResult> {
+        self.cluster.launch(&self.options).await
     }
 
     fn apply_topology(&self) {
@@ -156,7 +169,7 @@ impl System for JanusCluster {
     }
 
     async fn up(&self) -> Result<()> {
-        let mut started = self.cluster.launch(&self.options).await?;
+        let mut started = self.launch().await?;
         self.apply_topology();
         self.cluster.wait_until_started(&mut started).await?;
         if self.switches {

@@ -38,8 +38,6 @@ pub struct ApacheKafka {
 impl ApacheKafka {
     /// Configures a cluster for an experiment, without starting it.
     pub fn new(release: KafkaRelease, experiment: &Experiment) -> Result<Self> {
-        let folder = tempfile::Builder::new().prefix("janus-lab-kafka-").tempdir();
-        let folder = folder.context("cannot create a temporary directory")?;
         let equal = experiment.timeouts == Timeouts::Equal;
         let (session_ms, timeouts): (u32, &[(&str, &str)]) = match (release, equal) {
             (KafkaRelease::Kafka43 | KafkaRelease::Kafka44, false) => (9000, &[]),
@@ -88,14 +86,36 @@ impl ApacheKafka {
                 options.settings.push((key.to_owned(), value.to_string()));
             }
         }
+        let topology = experiment.topology.clone();
+        Ok(Self { session_ms, network, topology, ..Self::with_options(options)? })
+    }
+
+    /// Configures a cluster without network faults, and does not start it.
+    pub fn with_options(options: KafkaOptions) -> Result<Self> {
+        let folder = tempfile::Builder::new().prefix("janus-lab-kafka-").tempdir();
         Ok(Self {
+            session_ms: DetectionTimeout::from_settings(&options.settings, "", SESSION, 9000).ms,
             options,
-            session_ms,
             cluster: Mutex::default(),
-            network,
-            topology: experiment.topology.clone(),
-            folder,
+            network: None,
+            topology: Topology::default(),
+            folder: folder.context("cannot create a temporary directory")?,
         })
+    }
+
+    /// Creates an empty cluster, whose servers [`System::start`] then starts.
+    pub async fn format(&self) -> Result<()> {
+        let cluster = self.create().await?;
+        *lock(&self.cluster) = Some(cluster);
+        Ok(())
+    }
+
+    async fn create(&self) -> Result<KafkaCluster> {
+        // Each new cluster gets its own directory.
+        let folder = tempfile::tempdir_in(self.folder.path())
+            .context("cannot create a temporary directory")?
+            .keep();
+        KafkaCluster::create(&folder, self.options.clone()).await
     }
 
     fn with_cluster<T>(&self, look: impl FnOnce(&mut KafkaCluster) -> Result<T>) -> Result<T> {
@@ -167,11 +187,7 @@ impl System for ApacheKafka {
     }
 
     async fn up(&self) -> Result<()> {
-        // Each new cluster gets its own directory.
-        let folder = tempfile::tempdir_in(self.folder.path())
-            .context("cannot create a temporary directory")?
-            .keep();
-        let mut cluster = KafkaCluster::create(&folder, self.options.clone()).await?;
+        let mut cluster = self.create().await?;
         if let Some(network) = &self.network {
             cluster.route_through(network).await?;
         }
