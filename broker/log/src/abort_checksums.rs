@@ -41,7 +41,7 @@ impl Checksum {
         })
     }
 
-    fn to_line(&self) -> String {
+    fn to_line(self) -> String {
         format!("{} {} {}\n", self.base_offset, self.end_offset, self.value)
     }
 

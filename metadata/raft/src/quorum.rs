@@ -224,23 +224,6 @@ impl RaftStore {
         self.change_membership(change, false).await
     }
 
-    /// Changes the endpoint at which a member is reached (KIP-853's UpdateVoter).
-    pub async fn update_voter(&self, voter: Voter) -> Result<(), QuorumError> {
-        self.check_leader()?;
-        let members = self.metrics().membership_config.clone();
-        let known = members.nodes().find(|(key, _)| {
-            key.id == voter.id && voter.directory_id.is_none_or(|it| it == key.directory_id)
-        });
-        let Some((key, _)) = known else {
-            return Err(QuorumError::Invalid(format!(
-                "controller {} is not a member of the quorum",
-                voter.id
-            )));
-        };
-        let change = ChangeMembers::SetNodes([(*key, Node { endpoint: voter.endpoint })].into());
-        self.change_membership(change, true).await
-    }
-
     /// Transfers leadership to `to`, or to the voter with the longest log, and returns when another
     /// controller leads.
     pub async fn transfer_leadership(&self, to: Option<ControllerId>) -> Result<(), QuorumError> {

@@ -15,7 +15,7 @@ use kafka::messages::{
     ApiVersionsRequest, ApiVersionsResponse, MetadataResponse, SaslAuthenticateRequest,
     SaslHandshakeRequest,
 };
-use kafka::{DecodeError, EncodeError, ErrorCode, Request};
+use kafka::{DecodeError, EncodeError, ErrorCode, Message, Request};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::Instant;
 
