@@ -176,7 +176,7 @@ pub enum DirectoryError {
     #[error(
         "{} contains the metadata of an Apache Kafka cluster in KRaft mode ({file}); the \
          directory was not modified; take it over with `janus adopt` \
-         (docs/operations/migrate-from-kraft.md), or use an empty directory", path.display()
+         (docs/operations/migrate-from-kafka.md), or use an empty directory", path.display()
     )]
     OfKafka { path: PathBuf, file: &'static str },
     #[error(

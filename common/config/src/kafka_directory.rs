@@ -111,7 +111,7 @@ fn read(path: &Path) -> Result<DirectoryIdentity, DirectoryError> {
         path: path.into(),
         reason,
         advice: "give the stopped cluster a new ID; see \
-                 docs/operations/migrate-from-kraft.md#changing-the-cluster-id",
+                 docs/operations/migrate-from-kafka.md#changing-the-cluster-id",
     };
     Ok(DirectoryIdentity {
         owner,

@@ -18,6 +18,17 @@ const READ_BY_BOTH: [&str; 5] = [
     "security.inter.broker.protocol",
 ];
 
+impl Key {
+    /// The servers or resources that read this key. For a few keys this is wider than `scope`,
+    /// which selects the servers that tools write the key for.
+    pub fn readers(&self) -> Scope {
+        match self.scope {
+            Scope::Broker if READ_BY_BOTH.contains(&self.name) => Scope::Both,
+            scope => scope,
+        }
+    }
+}
+
 impl Settings {
     /// Warns about static settings that dynamic configs override, and dynamic configs without
     /// effect.

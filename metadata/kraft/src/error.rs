@@ -28,7 +28,7 @@ impl LogError {
             Self::Io(_) => "check metadata.log.dir and the permissions",
             Self::Truncated(_) | Self::Corrupt(_) => {
                 "back up this node's directories before Kafka starts, because it drops all metadata \
-                 after the corruption; see docs/operations/migrate-from-kraft.md#a-corrupt-metadata-log"
+                 after the corruption; see docs/operations/migrate-from-kafka.md#a-corrupt-metadata-log"
             }
             Self::TooNew(_) => "use a newer release of Janus",
         }

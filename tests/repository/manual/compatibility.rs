@@ -8,11 +8,17 @@ fn the_compatibility_reference_is_current() {
     let mut page =
         table("Supported APIs", ["Key", "API", "Versions", "Notes"], SERVED.iter().map(row));
     let others = ApiKey::ALL.iter().filter(|key| find_supported_api(**key).is_none());
-    let others: Vec<&str> = others.map(|key| key.name()).collect();
+    let (extensions, others): (Vec<ApiKey>, _) = others.partition(|key| key.is_extension());
+    let names = |keys: Vec<ApiKey>| Vec::from_iter(keys.iter().map(|key| key.name())).join(", ");
+    page += &format!(
+        "\n## Janus's own APIs\n\nBrokers serve these APIs for the `janus` tool, but do not \
+         advertise them.\n\n{}.\n",
+        names(extensions)
+    );
     page += &format!(
         "\n## Unsupported APIs\n\nBrokers do not advertise these APIs. Some are used only between \
          Kafka's own servers.\n\n{}.\n",
-        others.join(", ")
+        names(others)
     );
     assert_generated("docs/reference/compatibility.md", &page);
 }

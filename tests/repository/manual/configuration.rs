@@ -65,7 +65,7 @@ fn default(key: &Key) -> String {
 }
 
 fn scope(key: &Key) -> &'static str {
-    match key.scope {
+    match key.readers() {
         Scope::Broker => "broker",
         Scope::Controller => "controller",
         Scope::Both => "both",

@@ -25,12 +25,12 @@ fn files_of_page(page: &str) -> Vec<String> {
 
 #[test]
 fn the_minimal_configuration_is_valid() {
-    let files = files_of_page("operations/single-node.md");
+    let files = files_of_page("operations/server-files.md");
     let folder = tempfile::tempdir().unwrap();
     for (role, text) in ["controller", "broker"].into_iter().zip(&files) {
         let file = folder.path().join(role);
         std::fs::write(&file, text).unwrap();
         load(role, &file);
     }
-    assert_eq!(files.len(), 2);
+    assert!(files.len() >= 2, "the page starts with the two files of a single node");
 }

@@ -7,11 +7,12 @@ use tests::manual::root;
 
 use super::links::files;
 
-/// The last cell of each row of the table whose last column has this heading.
+/// The last cell of each row of the tables whose last column has this heading.
 fn last_column(page: &str, heading: &str) -> Vec<String> {
     let text = read_to_string(root().join(page)).unwrap();
-    let table = text.lines().skip_while(|it| !it.ends_with(&format!("| {heading} |")));
-    let rows = table.skip(2).take_while(|it| it.starts_with('|'));
+    let ending = format!("| {heading} |");
+    let is_table = |block: &&str| block.lines().next().is_some_and(|it| it.ends_with(&ending));
+    let rows = text.split("\n\n").filter(is_table).flat_map(|it| it.lines().skip(2));
     let cells: Vec<String> = rows.map(|it| it.rsplit('|').nth(1).unwrap().into()).collect();
     assert!(!cells.is_empty(), "{page} has no column {heading}");
     cells
@@ -32,16 +33,15 @@ fn every_documented_failure_names_a_scenario_or_a_test() {
 
 #[test]
 fn every_exemption_quotes_the_manual() {
-    for page in ["docs/internals/simulation.md", "docs/internals/simulated-workloads.md"] {
-        for cell in last_column(page, "The manual says") {
-            assert!(cell.contains("[\""), "{cell} quotes nothing");
-            for link in cell.split("[\"").skip(1) {
-                let (quote, target) = link.split_once("\"](").unwrap();
-                let target = target.split(['#', ')']).next().unwrap();
-                let text = read_to_string(root().join(page).with_file_name(target)).unwrap();
-                let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
-                assert!(text.contains(quote), "{target} does not say: {quote}");
-            }
+    let page = "docs/internals/simulation-exemptions.md";
+    for cell in last_column(page, "The manual says") {
+        assert!(cell.contains("[\""), "{cell} quotes nothing");
+        for link in cell.split("[\"").skip(1) {
+            let (quote, target) = link.split_once("\"](").unwrap();
+            let target = target.split(['#', ')']).next().unwrap();
+            let text = read_to_string(root().join(page).with_file_name(target)).unwrap();
+            let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+            assert!(text.contains(quote), "{target} does not say: {quote}");
         }
     }
 }

@@ -41,7 +41,7 @@ pub(crate) fn compare(image: &ClusterImage, broker: BrokerId, log_dirs: &[PathBu
         format!(
             "log.dirs has logs that the metadata does not know ({}, such as {}); if their topics \
              were deleted, move them away; otherwise the metadata log has lost records, see \
-             docs/operations/migrate-from-kraft.md#a-corrupt-metadata-log",
+             docs/operations/migrate-from-kafka.md#a-corrupt-metadata-log",
             plural(unknown.len(), "partition"),
             first.display()
         )

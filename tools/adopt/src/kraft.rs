@@ -155,7 +155,7 @@ impl Node {
         let mut checkpoints = directories.flat_map(|it| CHECKPOINTS.map(|name| it.join(name)));
         Some(format!(
             "a Janus broker has started ({} exists), so Kafka's metadata is outdated; see \
-             docs/operations/migrate-from-kraft.md",
+             docs/operations/migrate-from-kafka.md#returning-to-kafka",
             checkpoints.find(|it| it.exists())?.display()
         ))
     }

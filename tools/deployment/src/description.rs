@@ -185,7 +185,7 @@ impl Deployment {
             warnings.push(match self.hosts.len() {
                 ..3 => "a cluster that starts with fewer than three hosts does not tolerate the loss of one".into(),
                 _ => "the cluster has fewer than three controllers; see \"Growing from one host\" in \
-                      docs/operations/deployment.md".into(),
+                      docs/operations/changing-a-cluster.md".into(),
             });
         }
         for (what, names) in

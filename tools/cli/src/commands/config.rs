@@ -267,7 +267,7 @@ fn all_keys() -> impl Iterator<Item = &'static Key> {
 fn explain(key: &'static Key) -> Explanation {
     Explanation {
         key: key.name,
-        of: match key.scope {
+        of: match key.readers() {
             Scope::Broker => "broker",
             Scope::Controller => "controller",
             Scope::Both => "broker and controller",

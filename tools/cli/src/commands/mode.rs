@@ -77,7 +77,7 @@ pub(crate) struct ModeSwitchCommand {
 #[command(after_help = "Example:\n  janus mode abort")]
 pub(crate) struct ModeAbortCommand {}
 
-/// Recover a cluster whose metadata store is permanently lost
+/// Recover from a lost or rejected metadata store, or from lost broker disks
 #[derive(Debug, Args)]
 #[command(
     after_help = "The running controllers form a new quorum from the most recent copy of the \
