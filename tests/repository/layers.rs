@@ -90,7 +90,7 @@ const CIRCLES: &[(&str, &str, &str, &str)] = &[
         "commands",
         "clap: the program's arguments are those of its commands",
     ),
-    ("tools/bench", "load", "what is measured after a load belongs to its result"),
+    ("tools/bench", "load", "probe", "what is measured after a load belongs to its result"),
     ("common/config", "key", "keys", "a key is looked up in the table, whose rows are keys"),
     ("common/config", "settings", "loader", "settings load themselves"),
     (

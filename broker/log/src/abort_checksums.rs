@@ -97,7 +97,7 @@ impl AbortChecksums {
     pub(crate) fn update(&mut self, directory: &Path, segments: &[Segment]) {
         let current = Self(segments.iter().filter_map(Checksum::of_segment).collect());
         if current != *self {
-            let text: String = current.0.iter().map(Checksum::to_line).collect();
+            let text: String = current.0.iter().map(|it| it.to_line()).collect();
             match disk::write_unsynced(&directory.join(FILE_NAME), text.as_bytes()) {
                 Ok(()) => *self = current,
                 Err(error) => {

@@ -12,7 +12,7 @@ use lab::report::{max_or_zero, median};
 use local_cluster::{LocalCluster, UpOptions, find_binaries};
 use serde::Serialize;
 
-use crate::cluster::{Server, temporary_directory};
+use crate::cluster::Server;
 use crate::machine::{CpuMeter, Machine, memory_mb};
 
 const TOPICS: i32 = 100;
@@ -82,7 +82,10 @@ impl ScaleReport {
         for mode in modes {
             for count in partitions {
                 on_progress(&format!("{count} partitions in {mode} mode"));
-                let folder = temporary_directory()?;
+                let folder = tempfile::Builder::new()
+                    .prefix("janus-bench-")
+                    .tempdir()
+                    .context("cannot create a temporary directory")?;
                 let cluster = LocalCluster::new(&folder.path().join("cluster"), find_binaries()?)?;
                 let measured = tokio::select! {
                     measured = measure(&cluster, *mode, *count, on_progress) => measured,

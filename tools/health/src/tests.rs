@@ -163,6 +163,7 @@ impl SimulatedCluster {
             servers: self.servers().into_iter().map(|id| (id, server(id))).collect(),
             zookeeper_connect: (self.mode == Mode::ZooKeeper).then(|| CONNECT.into()),
             needs_own_ensemble: self.mode == Mode::ZooKeeper,
+            has_external_ensemble: false,
             store_problem: None,
         }
     }

@@ -13,7 +13,7 @@ use kafka::messages::create_topics::CreatableTopic;
 use kafka::messages::{CreateTopicsRequest, MetadataRequest};
 
 use super::state::ClusterState;
-use super::{LocalCluster, POLL_INTERVAL, zookeeper};
+use super::{LocalCluster, POLL_INTERVAL};
 use crate::paths::ServerPaths;
 
 /// How long servers may take to become ready.

@@ -25,7 +25,7 @@ use crate::paths::ServerPaths;
 use crate::ports::{PortReservations, ServerCounts};
 use crate::process::{Process, Signal};
 use crate::state::{Server, endpoints};
-use crate::{ports, ready, stop, tail, zookeeper};
+use crate::{ports, ready, stop, tail};
 
 mod java;
 mod properties;
