@@ -1,4 +1,4 @@
-"""Follows docs/operations/migrate-from-kraft.md on three brokers of Apache Kafka in KRaft mode, under load.
+"""Follows docs/operations/migrate-from-kafka.md on three brokers of Apache Kafka in KRaft mode, under load.
 
 Nodes 1 and 2 have both roles, node 3 is only a broker, and node 4 only a controller. Clients use SCRAM and ACLs, and
 the servers also TLS.

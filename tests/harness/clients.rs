@@ -100,7 +100,12 @@ pub fn python(script: &str, words: &str) -> Program {
     let python = path_from_env("JANUS_PYTHON", "python/bin/python");
     assert!(python.is_file(), "no Python in {}; run `make tools-test`", python.display());
     // -u disables output buffering; -B keeps bytecode files out of the repository.
-    Program::new(python).split_args("-u -B").argument(script).split_args(words)
+    let harness = std::path::absolute("harness/python").unwrap();
+    Program::new(python)
+        .split_args("-u -B")
+        .argument(script)
+        .split_args(words)
+        .env("PYTHONPATH", harness.to_str().unwrap())
 }
 
 /// The path in an environment variable, or else the location that `make tools-test` installs to.
