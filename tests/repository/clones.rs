@@ -15,7 +15,8 @@ lib = { name = "preloaded", crate-type = ["cdylib"] }
 fn create_clone(clone: &Path, text: &str) {
     fs::create_dir_all(clone.join("src")).unwrap();
     let copy = Program::new("env").argument("--chdir").argument(root());
-    copy.split_args("cp -r --parents Makefile .cargo deploy/setup/clone").argument(clone).success();
+    let script = "cp -r --parents Makefile */*.mk */*/*.mk .cargo deploy/setup/clone \"$0\"";
+    copy.split_args("sh -c").argument(script).argument(clone).success();
     fs::write(clone.join("Cargo.toml"), MANIFEST).unwrap();
     fs::write(clone.join("src/main.rs"), format!("fn main() {{ print!({text:?}) }}")).unwrap();
     let library = format!("#[unsafe(no_mangle)] pub static TEXT: &str = {text:?};");

@@ -33,7 +33,7 @@ fn the_version_is_new_and_every_file_names_it() {
 fn the_upgrade_tests_cover_every_release() {
     let releases = releases();
     let newest = format!("\nRELEASED = {}\n", releases[0].1);
-    assert!(read("Makefile").contains(&newest), "the Makefile lacks {newest:?}");
+    assert!(read("tests/soak.mk").contains(&newest), "tests/soak.mk lacks {newest:?}");
     let tests = read("tests/end-to-end/upgrades/fixtures.rs");
     for (version, commit) in releases {
         for mode in Mode::ALL {
@@ -41,6 +41,6 @@ fn the_upgrade_tests_cover_every_release() {
             assert!(root().join(&fixture).exists(), "{version} has no {fixture}");
         }
         let call = format!("with_old_cluster(\"{commit}\"");
-        assert!(tests.contains(&call), "upgrades.rs does not start the fixtures of {commit}");
+        assert!(tests.contains(&call), "fixtures.rs does not start the fixtures of {commit}");
     }
 }

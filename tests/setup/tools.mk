@@ -1,0 +1,44 @@
+# Installs the programs and libraries that tests and linters use.
+
+TOOLS_HOME ?= $(HOME)/.cache/janus/tools
+KAFKA_HOME ?= $(HOME)/.cache/janus/kafka-4.3.0
+export KAFKA_CLIENTS_LIBS ?= $(KAFKA_HOME)/libs
+# The last version with ZooKeeper.
+export KAFKA_ZOOKEEPER_HOME ?= $(HOME)/.cache/janus/kafka-3.9.1
+export KAFKA_BENCH_HOME ?= $(HOME)/.cache/janus/kafka-4.4.0
+PYTHON_HOME ?= $(HOME)/.cache/janus/python
+FLINK_BUILD ?= $(HOME)/.cache/janus/flink
+STREAMS_LIBS ?= $(HOME)/.cache/janus/streams/libs
+CLIENT_PACKAGES = kcat default-jre-headless maven openssl python3-venv zookeeper iproute2 procps
+TEST_PACKAGES = chromium chromium-driver chromium-headless-shell systemd
+
+tools-nextest: tools
+	@deploy/setup/packages python3-venv
+	@tests/setup/cargo-tool $(TOOLS_HOME) cargo-nextest 0.9.132
+
+tools-check: tools-nextest
+	@deploy/setup/packages python3-venv shellcheck
+	@tests/setup/cargo-tool $(TOOLS_HOME) cargo-deny 0.19.0
+	@tests/setup/cargo-tool $(TOOLS_HOME) cargo-machete 0.9.1
+
+tools-java:
+	@deploy/setup/packages maven default-jdk-headless
+	@tests/setup/kafka 4.3.0 $(KAFKA_HOME)
+	@tests/setup/jars deploy/flink/pom.xml $(FLINK_BUILD)/libs
+	@tests/setup/jars tests/compatibility/streams/pom.xml $(STREAMS_LIBS)
+
+tools-compatibility: tools-java
+	@deploy/setup/packages iproute2 kcat python3 zookeeper
+
+# All that `make test` needs. Kafka 3.9 has a ZooKeeper with TLS.
+tools-clients: tools-nextest
+	@deploy/setup/packages $(CLIENT_PACKAGES)
+	@tests/setup/kafka 4.3.0 $(KAFKA_HOME)
+	@tests/setup/kafka 3.9.1 $(KAFKA_ZOOKEEPER_HOME)
+	@tests/setup/python $(PYTHON_HOME)
+
+tools-test: tools-clients ## Install all that the end-to-end tests need
+	@deploy/setup/packages $(TEST_PACKAGES)
+
+tools-bench: tools-test
+	@tests/setup/kafka 4.4.0 $(KAFKA_BENCH_HOME)

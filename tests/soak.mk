@@ -1,0 +1,70 @@
+# The tests that take too long for CI.
+
+# Where `make soak` keeps its progress and the histories that failed.
+SOAK ?= $(HOME)/.cache/janus/soak
+SEEDS ?= 10000
+# The commit of the latest release, from which the rolling upgrade starts.
+RELEASED = ff4e6b7d
+export JANUS_RELEASED_BIN_DIR ?= $(HOME)/.cache/janus/release-$(RELEASED)
+# The last release with feature level 1, whose servers a finalized cluster must lock out: 0.1.0.
+LEVEL_1 = a5ebc50
+export JANUS_LEVEL_1_BIN_DIR ?= $(HOME)/.cache/janus/release-$(LEVEL_1)
+
+##@ Run long tests
+
+# New seeds, full sizes and repetition: hours.
+soak: ## Run new seeds and the slow tests for hours (root, Go, micromamba)
+	@$(STAGES) soak-seeds soak-model switch-kills soak-tests stress doc-tests differential stream-processors adoption \
+	    adoption-kraft dashboards kubernetes
+
+# Resumes where the last run stopped, and keeps the histories that fail.
+soak-seeds: build-simulation
+	status=0; for mode in $(SIMULATED); do \
+	    $(SIMULATION) --mode $$mode seeds --from 100000 --count $(SEEDS) --require-coverage --resume $(SOAK)/$$mode \
+	        --keep $(SOAK)/$$mode-histories || status=1; \
+	done; exit $$status
+
+soak-model: build-test-programs
+	$(TESTING)/switch-model --deep
+
+# $(call if-selected,TESTS,COMMAND) runs the command if FILTER selects one of the end-to-end tests.
+if-selected = tests=$$($(CARGO_NEXTEST) list $(DEV_FLAGS) --test end_to_end --run-ignored all \
+    --message-format oneline -E '$(1) & $(SELECTED)') && if [ -n "$$tests" ]; then $(2); fi
+
+soak-tests: build-test-programs build-tests tools-test ## Run the slow tests; FILTER selects some
+	go -C tests/clients/go/secure-client mod download
+	go -C docs/examples/go mod download
+	go -C tests/clients/applications/go mod download
+	$(call if-selected,test(rolling_upgrade::soak_),tests/setup/release $(RELEASED) $(JANUS_RELEASED_BIN_DIR))
+	$(call if-selected,test(lower_level::),tests/setup/release $(LEVEL_1) $(JANUS_LEVEL_1_BIN_DIR))
+	PROPTEST_RNG_SEED=$(shell date +%s) $(NEXTEST_SOAK) --no-tests pass -E '$(SELECTED)'
+	$(NEXTEST_SOAK) --no-tests pass --run-ignored only -E 'test(soak_) & $(SELECTED)'
+
+# Finds the races that an idle machine hides.
+stress: build-tests tools-test ## Run every crate test 20 times, many more at once than there are cores
+	$(NEXTEST) --profile stress --stress-count 20 -E '$(SELECTED)'
+
+doc-tests: tools
+	$(DEV_CFLAGS) cargo test $(DEV_FLAGS) --doc
+
+# Kills a server at every step of a mode switch, in both directions: 60 kills in half an hour. Resumes on the same commit.
+switch-kills: build-test-programs tools-test
+	$(TESTING)/janus lab run switch-kills --mode raft --resume --out $(SOAK)/switch-kills-$(JANUS_BUILD)
+
+# 20 mode switches from each mode, at 10,000 records per second.
+switches: build-test-programs tools-test ## Switch the mode 20 times from each mode, under load
+	JANUS_SWITCHES=20 $(NEXTEST_SOAK) -E 'test(switches::a_loaded)'
+
+# Enables each mutant and reports how many seeds it takes to find; then the lab must find some in real clusters.
+mutants: build-test-programs tools-test ## Check that the tests find each deliberate bug
+	$(SIMULATION) mutants
+	$(BUILD_TESTING) -p mutant-servers --features mutant-servers/servers --bin 'mutant-*'
+	$(NEXTEST_SOAK) --run-ignored only -E 'test(lab::experiments::a_cluster_that_is_wrong) | test(soak_each_mutant)'
+
+# Fuzzes each parser for FUZZ_SECONDS. Resumes from FUZZ, which keeps the corpus; FUZZ_TARGETS selects targets.
+FUZZ ?= $(HOME)/.cache/janus/fuzz
+FUZZ_SECONDS ?= 600
+fuzz: tools ## Fuzz each parser for FUZZ_SECONDS
+	RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/tests/fuzz/instrument CARGO_INCREMENTAL=0 \
+	    $(BUILD_DEV) --features fuzz/engine --bin fuzzer
+	tests/fuzz/run $(CARGO_TARGET_DIR)/debug/fuzzer $(FUZZ) $(FUZZ_SECONDS) $(FUZZ_TARGETS)

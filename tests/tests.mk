@@ -1,0 +1,85 @@
+# The builds and stages of `make check`, `make test` and `make test-all`.
+
+# The incremental build has its own directory, so that nothing installs, packages or measures it.
+BUILD_TESTING = cargo build --locked --profile testing -p janus -p janus-broker -p janus-controller -p preload \
+    -p container -p simulation -p switch-model
+TESTING = $(CARGO_TARGET_DIR)/testing
+# The programs that the end-to-end tests run.
+UNDER_TEST = $(TESTING)
+CARGO_NEXTEST = env $(DEV_CFLAGS) $(TOOLS_HOME)/cargo-nextest/bin/cargo-nextest nextest
+NEXTEST = JANUS_BIN_DIR=$(UNDER_TEST) JANUS_DEMO_BIN_DIR=$(DEV) JANUS_PYTHON=$(PYTHON_HOME)/bin/python \
+    python3 tests/setup/summarize.py $@ $(CARGO_NEXTEST) run $(DEV_FLAGS)
+NEXTEST_SOAK = JANUS_SOAK=1 $(NEXTEST) --profile soak
+# A nextest filter expression, for example: make e2e FILTER='test(kills::)'
+FILTER ?= all()
+# Without root, tests that mount file systems or create networks are reported as skipped.
+PERMITTED = $(if $(filter 0,$(shell id -u)),all(),not test(/::machines::|as_root_/))
+SELECTED = ($(FILTER)) & ($(PERMITTED))
+PYTHON_HARNESS = PYTHONPATH=$(CURDIR)/tests/harness/python
+
+SIMULATION = $(TESTING)/simulation
+# The saved histories: those that once failed, and one of each family.
+HISTORIES = tests/simulation/histories/*.txt
+FAMILY_HISTORIES = tests/simulation/histories/families/*.txt
+# The metadata stores of simulated clusters.
+SIMULATED = memory raft zookeeper
+
+##@ Run some of the tests
+
+# The feature `mutants/possible` of the simulation applies to all of them. The servers still contain no code that
+# enables a mutant.
+build-test-programs: tools
+	$(BUILD_TESTING)
+
+build-simulation: tools
+	$(BUILD_TESTING) --bin simulation
+
+build-tests: build-demo
+	$(BUILD_DEV) --tests
+
+check-tests: tools-check ## Run the tests of `make check`; FILTER selects some
+	$(NEXTEST) --tests --profile check -E '$(SELECTED)'
+
+check-histories: build-tests
+	for mode in raft zookeeper; do \
+	    $(DEV)/simulation --mode $$mode seeds --from 1001 --count 10 || exit 1; \
+	done
+
+test-rest:
+	@$(STAGES) lint switch-model check-histories histories mutant-histories seeds other-tests
+
+main-histories: build-tests
+	for mode in raft zookeeper; do $(DEV)/simulation --mode $$mode play $(FAMILY_HISTORIES) || exit 1; done
+
+mutant-histories: build-simulation
+	$(SIMULATION) play tests/simulation/histories/mutants/*.txt
+
+# The profile `main` of .config/nextest.toml selects the tests.
+main-tests: UNDER_TEST = $(DEV)
+main-tests: tools-clients build-tests
+	$(NEXTEST) --tests --profile main -E '$(SELECTED)'
+
+other-tests: build-test-programs build-tests tools-test
+	$(NEXTEST) --tests --profile main --status-level pass --ignore-default-filter -E 'not default() & $(SELECTED)'
+
+# Crate tests and end-to-end tests in one run, so that their waits overlap.
+all-tests: build-test-programs build-tests tools-test
+	$(NEXTEST) -E '$(SELECTED)'
+
+# Real binaries and real Kafka clients.
+e2e: build-test-programs build-demo tools-test ## Run the end-to-end tests; FILTER='test(kills::)' selects some
+	$(BUILD_DEV) --bin janus-broker --bin janus-controller --bin simulation --test end_to_end
+	$(NEXTEST) --test end_to_end -E '$(SELECTED)'
+
+# Every history that ever failed, and a fixed range of seeds.
+simulation: histories mutant-histories seeds ## Replay the simulation's histories and a fixed range of seeds
+
+histories: build-simulation
+	for mode in $(SIMULATED); do $(SIMULATION) --mode $$mode play $(HISTORIES) || exit 1; done
+
+seeds: build-simulation
+	for mode in $(SIMULATED); do $(SIMULATION) --mode $$mode seeds --count 200 --twice || exit 1; done
+
+# Explores every interleaving of a mode switch in small clusters, and checks that the model's mutants are found.
+switch-model: build-test-programs ## Run the model checker of the mode switch
+	$(TESTING)/switch-model
