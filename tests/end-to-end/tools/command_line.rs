@@ -141,6 +141,7 @@ pub(crate) fn topic_record_group_and_config_commands_work_end_to_end(cluster: &C
     check_group_commands(cluster);
     check_control_characters_in_user_text(cluster);
     check_config_commands(cluster);
+    check_record_deletion(cluster);
     let deleted = cluster.json("topics delete orders");
     assert_eq!(deleted, json!({"deleted": ["orders"]}));
     cluster.wait_for_metadata();
@@ -204,6 +205,43 @@ fn check_record_commands(cluster: &Cluster) {
         (&records[0]["key"], &records[0]["value"], &records[0]["partition"], &records[0]["offset"]),
         (&json!("a"), &json!("1"), &json!(1), &json!(0))
     );
+}
+
+fn check_record_deletion(cluster: &Cluster) {
+    cluster.json("topics create events --partitions 2");
+    cluster.json("topics create prices --partitions 1 --config cleanup.policy=compact");
+    cluster.wait_for_metadata();
+    cluster.janus("produce events --partition 0").input("a\nb\nc\n").success();
+    cluster.janus("produce events --partition 1").input("d\ne\n").success();
+    let delete = |words: &str| cluster.janus(&format!("topics delete-records {words} --yes"));
+    let read = || cluster.janus("consume events --from-beginning --until-end").success();
+
+    for (words, status, expected) in [
+        ("events", 2, "--all"),
+        ("events --before 1", 2, "--partition"),
+        ("events --partition 0 --before 1 --all", 2, "cannot be used with"),
+        ("events --partition 0 --before 4", 1, "events-0: offset 4 is above the high watermark"),
+        ("events --partition 2 --all", 1, "topic 'events' has no partition 2"),
+        ("missing --all", 1, "janus topics list"),
+        ("prices --all", 1, "cleanup.policy"),
+    ] {
+        let error = delete(words).run().failure(status);
+        assert!(error.contains(expected), "{words}: {error}");
+    }
+    assert_eq!(read().lines().count(), 5);
+
+    assert_eq!(
+        cluster.json("topics delete-records events --partition 0 --before 2 --yes"),
+        json!([{"topic": "events", "partition": 0, "log_start_offset": 2, "replicated": true}])
+    );
+    // The log start offset never moves back.
+    assert_eq!(delete("events --partition 0 --before 1 -o plain").success(), "events\t0\t2\n");
+    let table = delete("events --partition 1 --all -o table").success();
+    assert!(table.contains("LOG START OFFSET"), "{table}");
+    assert_eq!(read(), "c\n");
+    assert_eq!(delete("events --all -o plain").success(), "events\t0\t3\nevents\t1\t2\n");
+    assert_eq!(read(), "");
+    cluster.json("topics delete events prices");
 }
 
 fn check_group_commands(cluster: &Cluster) {

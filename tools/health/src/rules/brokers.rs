@@ -191,7 +191,8 @@ impl Rules<'_> {
                 (
                     &broker.full_directories,
                     "has no space for writes in",
-                    "move replicas to another log directory, delete topics or records, or enlarge the disk",
+                    "move replicas to another log directory, delete topics, delete records with \
+                     `janus topics delete-records`, or enlarge the disk",
                 ),
                 (
                     &broker.corrupt_replicas,

@@ -1,4 +1,5 @@
-//! `janus topics`: create, alter and delete topics; `describe` shows them, `placement` moves them.
+//! `janus topics`: create, alter and delete topics; `describe` shows them, `placement` moves them,
+//! and `delete_records` deletes their records.
 
 use std::time::{Duration, Instant};
 
@@ -11,9 +12,11 @@ use util::UsageError;
 
 use crate::arguments::{GlobalOptions, parse_key_value};
 
+mod delete_records;
 mod describe;
 mod placement;
 
+use delete_records::DeleteRecords;
 use describe::{Describe, List};
 use placement::{Elect, Move};
 
@@ -32,6 +35,7 @@ pub(crate) enum Topics {
     Elect(Elect),
     Alter(Alter),
     Delete(Delete),
+    DeleteRecords(DeleteRecords),
 }
 
 /// Create a topic
@@ -96,6 +100,7 @@ impl Topics {
             Self::Elect(it) => it.run(common).await,
             Self::Alter(it) => it.run(common).await,
             Self::Delete(it) => it.run(common).await,
+            Self::DeleteRecords(it) => it.run(common).await,
         }
     }
 }
