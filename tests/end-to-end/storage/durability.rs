@@ -86,3 +86,63 @@ fn soak_a_throttled_librdkafka_producer_does_not_lose_its_first_batch() {
 fn soak_a_lost_broker_is_replaced_without_a_command() {
     run("lost_broker");
 }
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_corrupt_commit_marker_hides_no_transaction_after_a_truncation() {
+    run("corrupt_commit_marker");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_corrupt_batch_shows_no_aborted_record_after_a_truncation() {
+    run("corrupt_transactional_batch");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_follower_truncates_next_to_a_corrupt_batch_and_rejoins_the_isr() {
+    run("corrupt_batch_before_truncation");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_corrupt_time_index_deletes_no_record() {
+    run("corrupt_time_index");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_as_root_a_different_bad_sector_on_each_replica_is_repaired() {
+    run("bad_sectors");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_as_root_a_directory_at_its_quota_stays_full_until_a_topic_is_deleted() {
+    run("quota");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_as_root_a_directory_at_its_quota_does_not_resume_on_its_released_reserve() {
+    run("quota_with_large_reserve");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_as_root_deleting_records_frees_full_ext4_disks_at_once() {
+    run("full_ext4_disks");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_as_root_deleting_records_frees_full_btrfs_disks_at_once() {
+    run("full_btrfs_disks");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_as_root_the_command_that_status_advises_frees_full_disks() {
+    run("full_disks_and_command");
+}

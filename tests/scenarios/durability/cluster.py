@@ -1,9 +1,10 @@
 """A local cluster in the working directory, and its clients. Every topic has one partition."""
 
 import json
+import os
 import time
 from collections.abc import Callable, Iterable
-from contextlib import closing
+from contextlib import ExitStack, closing
 from functools import cached_property, partial
 from pathlib import Path
 
@@ -14,7 +15,7 @@ from harness.local import LocalCluster
 from harness.waiting import wait_until, within
 
 # In seconds. Only a failing test waits this long.
-TIMEOUT = 120
+TIMEOUT = int(os.environ.get("JANUS_TEST_TIMEOUT", "120"))
 SETTINGS = [
     "auto.leader.rebalance.enable=false",
     "broker.session.timeout.ms=20000",
@@ -48,12 +49,25 @@ class SinglePartitionCluster(LocalCluster):
     def __init__(self, mode: str) -> None:
         super().__init__(Path("data").absolute(), f"--timeout={TIMEOUT}", "-o", "json", timeout=3 * TIMEOUT)
         self.mode = mode
+        # Runs after the servers have ended.
+        self.cleanup = ExitStack()
 
     def up(self, brokers: int, *settings: str) -> None:
         options = f"--mode {self.mode} --brokers {brokers} --controllers 1"
         options += " --zookeepers 1" if self.mode == "zookeeper" else ""
         options += "".join(f" --set {it}" for it in [*SETTINGS, *settings])
         self.start(f"--port 0 {options}")
+
+    def address(self, broker: int) -> str:
+        return self.bootstrap.split(",")[broker - 1]
+
+    def status(self) -> dict:
+        """Empty while no server responds."""
+        return json.loads(self.attempt("status").stdout or "{}")
+
+    def wait_until_healthy(self) -> None:
+        found = within(TIMEOUT, lambda: self.status().get("health") == "healthy")
+        assert found, f"the cluster is not healthy: {self.status().get('problems')}"
 
     def log_dir(self, broker: int) -> Path:
         return self.data / f"broker-{broker}/data"

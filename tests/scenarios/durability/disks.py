@@ -14,7 +14,7 @@ NO_CHECKPOINTS = [
 ]
 # Base offset, length, attributes and record count.
 HEADER = struct.Struct(">qi9xh34xi")
-LOG_OVERHEAD, CONTROL = 12, 0x20
+LOG_OVERHEAD, MAGIC_POSITION, CONTROL = 12, 16, 0x20
 
 
 class Batch(NamedTuple):
@@ -55,10 +55,18 @@ def lose_segment_end(first_lost: Batch) -> None:
 
 
 def corrupt(batch: Batch) -> None:
-    middle = len(batch.data) // 2
+    invert_byte(batch, len(batch.data) // 2)
+
+
+def corrupt_magic(batch: Batch) -> None:
+    """Also stops a scan that reads only the headers."""
+    invert_byte(batch, MAGIC_POSITION)
+
+
+def invert_byte(batch: Batch, index: int) -> None:
     with batch.segment.open("r+b") as file:
-        file.seek(batch.position + middle)
-        file.write(bytes([batch.data[middle] ^ 0xFF]))
+        file.seek(batch.position + index)
+        file.write(bytes([batch.data[index] ^ 0xFF]))
 
 
 def unmount(log_dir: Path) -> None:

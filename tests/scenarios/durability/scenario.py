@@ -6,10 +6,12 @@ import sys
 import tempfile
 import time
 
+import corruption
 import elections
 import healing
 import logs
 import producers
+import space
 from cluster import SinglePartitionCluster
 
 SCENARIOS = {
@@ -27,6 +29,16 @@ SCENARIOS = {
         healing.lost_broker,
         producers.rejected_first_batch,
         producers.throttled_first_batch,
+        corruption.corrupt_commit_marker,
+        corruption.corrupt_transactional_batch,
+        corruption.corrupt_batch_before_truncation,
+        corruption.corrupt_time_index,
+        corruption.bad_sectors,
+        space.quota,
+        space.quota_with_large_reserve,
+        space.full_ext4_disks,
+        space.full_btrfs_disks,
+        space.full_disks_and_command,
     )
 }
 
@@ -49,6 +61,7 @@ def main(name: str, mode: str) -> None:
         finally:
             cluster.attempt("kill all")
             cluster.attempt("down")
+            cluster.cleanup.close()
     print(f"  {name} in {mode} mode: {time.monotonic() - start:.1f} s")
 
 
