@@ -50,10 +50,12 @@ class Disk:
                 image[position] ^= 1
         self.mount()
 
-    def set_quota(self, size: int) -> None:
-        """Limits a btrfs file system without changing what `statvfs` reports."""
+    def enable_quota(self) -> None:
         run("btrfs", "quota", "enable", self.log_dir)
         run("btrfs", "quota", "rescan", "--wait", self.log_dir)
+
+    def set_quota(self, size: int) -> None:
+        """Limits a btrfs file system without changing what `statvfs` reports."""
         run("btrfs", "qgroup", "limit", str(size), self.log_dir)
 
 

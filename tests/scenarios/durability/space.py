@@ -16,6 +16,9 @@ ALL = [1, 2, 3]
 # In seconds. By default, a retention check comes every 300 s, and files are deleted 60 s later.
 RECOVERY_TIMEOUT = min(60, TIMEOUT)
 OBSERVATION = 20
+QUOTA = 100 * MIB
+# Less than the 16 MiB beyond its reserve that a directory needs to resume.
+QUOTA_GROWTH = 8 * MIB
 # btrfs overestimates pending writes, so some of the quota can really become free again.
 RESUMPTIONS_MAX = 2
 
@@ -48,19 +51,23 @@ def fill(cluster: SinglePartitionCluster, flood: Callable[[], None]) -> None:
 
 def exceed_quota(cluster: SinglePartitionCluster, *settings: str) -> None:
     # The reserve takes at most 1/32 of the disk. The image is sparse.
-    start_on_disks(cluster, 1, "btrfs", 2048 * MIB, *settings)[1].set_quota(100 * MIB)
+    disk = start_on_disks(cluster, 1, "btrfs", 2048 * MIB, *settings)[1]
+    disk.enable_quota()
+    disk.set_quota(QUOTA)
     cluster.create("bulk", [1])
     with flooding(cluster, "bulk") as flood:
         fill(cluster, flood)
-        samples, deadline = [True], time.monotonic() + OBSERVATION
-        while time.monotonic() < deadline:
+        samples, start = [True], time.monotonic()
+        while (elapsed := time.monotonic() - start) < OBSERVATION:
+            # There is always room for the reserve and a little more.
+            disk.set_quota(QUOTA + int(QUOTA_GROWTH * elapsed / OBSERVATION))
             flood()
             samples.append(is_full(cluster))
             time.sleep(0.2)
         # The log also has the resumptions between two samples.
         logged = (cluster.data / "broker-1/server.log").read_text().count("resuming service")
         resumptions = max(logged, sum(before and not after for before, after in pairwise(samples)))
-        assert resumptions <= RESUMPTIONS_MAX, f"the directory resumed {resumptions} times, but nothing was freed"
+        assert resumptions <= RESUMPTIONS_MAX, f"the directory resumed {resumptions} times without enough space"
         fill(cluster, flood)
 
     cluster.janus("topics delete bulk --yes")
