@@ -32,8 +32,8 @@ pub fn headroom_bytes(disk: DiskSpace) -> u64 {
 
 /// Allocates the reserve file of a log directory. Fails without allocating unless the disk has
 /// [`headroom_bytes`] free beyond the space that the file still needs. If the disk `was_full`, a
-/// test write of that size must also succeed, because the reported free space does not reflect
-/// quotas.
+/// test write of that size must also succeed next to the reserve, because the reported free space
+/// does not reflect quotas. After a failure there is no reserve.
 pub fn allocate(
     host: Host,
     directory: &Path,
@@ -59,15 +59,22 @@ pub fn allocate(
     {
         return Err(StorageError::new("allocate", &path, rustix::io::Errno::NOSPC.into()));
     }
-    if was_full {
-        let written = write_zeros(&test_file, headroom_bytes(space));
-        disk::remove(&test_file)?;
-        written?;
-    }
-    if missing_bytes > 0 {
-        DiskFile::open_or_create(&path)?.allocate(bytes)?;
-    }
-    Ok(())
+    let headroom_bytes = headroom_bytes(space);
+    let allocated = || {
+        if was_full {
+            // One allocation fails under a quota without taking the space that deletions need.
+            DiskFile::create(&test_file)?.allocate(missing_bytes + headroom_bytes)?;
+            disk::remove(&test_file)?;
+        }
+        if missing_bytes > 0 {
+            DiskFile::open_or_create(&path)?.allocate(bytes)?;
+        }
+        // With the reserve in place, do what has failed: create a file, and append to it.
+        if was_full { write_zeros(&test_file, headroom_bytes) } else { Ok(()) }
+    };
+    let allocated = allocated();
+    disk::remove(&test_file)?;
+    allocated.or_else(|error| release(directory).and(Err(error)))
 }
 
 fn write_zeros(path: &Path, bytes: u64) -> Result<(), StorageError> {

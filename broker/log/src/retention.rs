@@ -140,7 +140,7 @@ impl Log {
         if end > high_watermark || active && segment.size == 0 {
             return Ok(None);
         }
-        if !active && end <= self.log_start_offset {
+        if end <= self.log_start_offset {
             return Ok(Some(RemovalReason::BelowLogStart));
         }
         if !self.config.delete {

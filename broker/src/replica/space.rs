@@ -8,6 +8,7 @@ use metadata::{BrokerId, ClusterImage, ReplicaState};
 use mutants::Mutant;
 use tokio::time::sleep;
 
+use super::maintenance::free_space;
 use super::{Partition, Replicas};
 use crate::blocking;
 use crate::control::Membership;
@@ -86,6 +87,7 @@ impl SpaceMonitor {
                 () = sleep(SPACE_CHECK_INTERVAL), if !full.is_empty() => {
                     for directory in full {
                         self.drop_repair_copies(directory).await;
+                        self.free_space(directory).await;
                         self.allocate_reserve(directory).await;
                     }
                 }
@@ -132,6 +134,13 @@ impl SpaceMonitor {
             has_deleted
         });
         job.await.unwrap_or(false)
+    }
+
+    async fn free_space(&self, directory: usize) {
+        let replicas = self.replicas.clone();
+        if let Err(error) = blocking::run(move || free_space(&replicas, directory)).await {
+            tracing::error!("failed to apply retention to a full log directory: {error}");
+        }
     }
 
     async fn allocate_reserve(&self, directory: usize) {
