@@ -186,7 +186,10 @@ impl Log {
         high_watermark: i64,
         now_ms: i64,
     ) -> Result<CleanableRange, StorageError> {
-        let stable_offset = self.last_stable_offset(high_watermark);
+        let stable_offset = match self.has_incomplete_transactions() {
+            true => self.log_start_offset,
+            false => self.last_stable_offset(high_watermark),
+        };
         let known = self.log_start_offset..=self.log_end_offset;
         let cleaned_offset = self.cleaned_offset.filter(|offset| known.contains(offset));
         let first_dirty_offset = cleaned_offset.unwrap_or(self.log_start_offset);

@@ -14,7 +14,8 @@ use std::time::{Duration, UNIX_EPOCH};
 use bytes::Bytes;
 
 use crate::buffers::BufferPool;
-use crate::removal::{self, RemovalToken};
+use crate::removal::RemovalToken;
+use crate::{removal, unreadable};
 
 /// A failed file system call. The replica is offline until its directory is reopened, and clients
 /// receive `KAFKA_STORAGE_ERROR`.
@@ -39,6 +40,14 @@ impl StorageError {
         Errno::from_io_error(&self.source).is_some_and(|error| scarce.contains(&error))
     }
 
+    /// Whether a read failed because the disk cannot return the bytes, or their checksum is wrong.
+    pub(crate) fn is_unreadable(&self) -> bool {
+        use rustix::io::Errno;
+        let media = [Errno::IO, Errno::BADMSG, Errno::UCLEAN, Errno::NODATA, Errno::ILSEQ];
+        self.operation == "read"
+            && Errno::from_io_error(&self.source).is_some_and(|error| media.contains(&error))
+    }
+
     /// Whether a file could not be opened for lack of file descriptors. If so, nothing was written
     /// or synced through it.
     pub fn is_out_of_descriptors(&self) -> bool {
@@ -60,6 +69,8 @@ impl StorageError {
 
 /// Direct I/O needs buffers, positions and lengths that are multiples of the block size.
 const DIRECT_ALIGNMENT: usize = 4096;
+/// The size of the reads that go through a range of any length.
+const COPY_BYTES: usize = 1 << 20;
 
 type Result<T> = std::result::Result<T, StorageError>;
 
@@ -169,16 +180,42 @@ impl DiskFile {
         self.read_into(Bytes::new(), position, len)
     }
 
-    /// Like [`Self::read_at`], with the blocking behavior and buffer source given by `mode`.
+    /// Like [`Self::read_into`], for a caller that verifies the bytes: an unreadable block is
+    /// returned as corrupt bytes.
+    pub(crate) fn read_to_verify(&self, used: Bytes, position: u64, len: usize) -> Result<Bytes> {
+        self.or_read_around(self.read_into(used, position, len), position, len)
+    }
+
+    fn or_read_around(&self, read: Result<Bytes>, position: u64, len: usize) -> Result<Bytes> {
+        match read {
+            Err(error) if error.is_unreadable() => {
+                unreadable::read_around(position, len, |at, len| self.read_at(at, len))
+            }
+            read => read,
+        }
+    }
+
+    /// Fails if a block in this range is unreadable.
+    pub(crate) fn check_readable(&self, bytes: std::ops::Range<u32>) -> Result<()> {
+        bytes.clone().step_by(COPY_BYTES).try_for_each(|at| {
+            self.read_at(at.into(), COPY_BYTES.min((bytes.end - at) as usize)).map(drop)
+        })
+    }
+
+    /// Like [`Self::read_to_verify`], with the blocking behavior and buffer source given by `mode`.
     pub(crate) fn read_with(&self, mode: ReadMode<'_>, position: u64, len: usize) -> Result<Bytes> {
         let read = match mode {
-            ReadMode::Blocking => return self.read_at(position, len),
+            ReadMode::Blocking => return self.read_to_verify(Bytes::new(), position, len),
             ReadMode::Pooled(buffers) => buffers.fill(len, |buffer| self.fill(buffer, position)),
             ReadMode::CachedOnly(buffers) => {
                 buffers.fill(len, |buffer| self.fill_from_cache(buffer, position))
             }
         };
-        read.map_err(StorageError::error_mapper("read", &self.path))
+        let read = read.map_err(StorageError::error_mapper("read", &self.path));
+        match mode {
+            ReadMode::CachedOnly(_) => read,
+            _ => self.or_read_around(read, position, len),
+        }
     }
 
     fn fill(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
@@ -254,13 +291,13 @@ impl DiskFile {
         self.file.set_len(len).map_err(StorageError::error_mapper("truncate", &self.path))
     }
 
-    /// Copies a range of bytes to a new file.
+    /// Copies a range of bytes to a new file. An unreadable block is copied as corrupt bytes.
     pub(crate) fn copy_to(&self, bytes: std::ops::Range<u32>, path: &Path) -> Result<Self> {
-        const BLOCK_BYTES: usize = 1 << 20;
         let copy = Self::open_with(path, OpenOptions::new().write(true).create_new(true))?;
-        for position in bytes.clone().step_by(BLOCK_BYTES) {
-            let len = BLOCK_BYTES.min((bytes.end - position) as usize);
-            copy.write_at((position - bytes.start).into(), &self.read_at(position.into(), len)?)?;
+        for position in bytes.clone().step_by(COPY_BYTES) {
+            let len = COPY_BYTES.min((bytes.end - position) as usize);
+            let block = self.read_to_verify(Bytes::new(), position.into(), len)?;
+            copy.write_at((position - bytes.start).into(), &block)?;
         }
         Ok(copy)
     }

@@ -80,6 +80,7 @@ mod tail;
 mod timestamps;
 mod transactions;
 mod truncation;
+mod unreadable;
 mod unstable;
 mod validate;
 mod verification;

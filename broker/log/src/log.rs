@@ -42,8 +42,7 @@ pub struct Log {
     /// The offset in the override file `truncated-recovery-point`, which a truncation writes. It
     /// caps the checkpointed recovery point and cleaner offset.
     pub(crate) checkpoint_limit: Option<i64>,
-    /// The offset of the first corrupt record that recovery skipped. It stays on disk until the log
-    /// is repaired.
+    /// The first corrupt offset that the producer state lacks. It is kept on disk until a repair.
     pub(crate) first_corrupt_offset: Option<i64>,
     pub(crate) epochs: Epochs,
     /// Whether the leader epoch cache has changes that are not in its checkpoint file.
@@ -167,7 +166,8 @@ impl Log {
         self.cleaned_offset
     }
 
-    /// The offset of the first record that was found to be unreadable when the log was opened.
+    /// The first corrupt offset that a rebuild of the producer state has skipped. That state is
+    /// incomplete until [`Self::recover_repaired`] clears this.
     pub fn first_corrupt_offset(&self) -> Option<i64> {
         self.first_corrupt_offset
     }

@@ -209,7 +209,7 @@ impl Log {
         };
         if !is_new {
             log.load_end_offset_and_producers(recovery, listing.snapshots())?;
-            log.rebuild_abort_indexes(irreplaceable)?;
+            log.rebuild_abort_indexes()?;
             let missing = log.first_missing_segment(&abort_checksums)?;
             log.first_corrupt_offset = log.first_corrupt_offset.into_iter().chain(missing).min();
         }

@@ -12,6 +12,7 @@ use crate::legacy::{self, LegacySegment};
 use crate::log::{Log, LogError, TruncationPoint};
 use crate::producers::Producers;
 use crate::removal::{RemovalExtent, RemovalReason, RemovalToken};
+use crate::replay::earliest;
 use crate::segment::{ScanError, Scanner, gap_error};
 use crate::shared::segment_path;
 
@@ -130,7 +131,7 @@ impl Log {
                     }
                     tracing::error!("{error}: skipping corrupt records from offset {end_offset}");
                     self.first_corrupt_offset =
-                        Some(self.first_corrupt_offset.map_or(end_offset, |it| it.min(end_offset)));
+                        earliest(self.first_corrupt_offset, Some(end_offset));
                     continue;
                 }
             };
@@ -184,8 +185,7 @@ impl Log {
         if irreplaceable && end < self.recovery_point {
             // The missing records were flushed, so record the gap as corruption and keep the later
             // segments.
-            self.first_corrupt_offset =
-                Some(self.first_corrupt_offset.map_or(end, |it| it.min(end)));
+            self.first_corrupt_offset = earliest(self.first_corrupt_offset, Some(end));
             return None;
         }
         let position = self.segments[index].size;
@@ -199,6 +199,8 @@ impl Log {
 
     fn truncate_torn(&mut self, index: usize, torn: TornWrite) -> Result<(), LogError> {
         let file = self.segments[index].log_file(&self.location)?;
+        // An unreadable block is no torn write, and a later read of it may succeed.
+        file.check_readable(torn.position..self.segments[index].size)?;
         if let Some(LegacySegment { path, magic }) =
             legacy::message_at(&file, torn.position.into())?
         {

@@ -3,7 +3,8 @@
 //!
 //! A copy of the same size overwrites the corrupt bytes in place, which needs no free space. A copy
 //! of another size, for example from a replica that has compacted differently, is spliced into a
-//! new file. That file replaces the segment, as after compaction.
+//! new file, and so is the copy of an unreadable block. That file replaces the segment, as after
+//! compaction.
 //!
 //! Leader epochs verify that a copy belongs in this log: if two logs have a batch with the same
 //! leader epoch at the same offset, the same leaders wrote both logs up to that offset.
@@ -20,15 +21,13 @@ use crate::abort_index::AbortedTransaction;
 use crate::cleaner::{CleanError, CleanedSegment};
 use crate::compaction_state::CompactionOffsets;
 use crate::config::LogConfig;
-use crate::directory;
-use crate::disk::{self, DiskFile, StorageError};
+use crate::disk::{DiskFile, StorageError};
 use crate::log::{Log, LogError};
 use crate::removal::RemovalReason;
 use crate::scrub::CorruptRange;
-use crate::segment::{
-    IntactBatches, LogLocation, ScanItem, Segment, end_of_batches, valid_batches,
-};
+use crate::segment::{LogLocation, Segment, end_of_batches, valid_batches};
 use crate::shared::{FileId, segment_path};
+use crate::{directory, disk};
 
 /// The maximum number of bytes that one repair step replaces. A larger range takes several steps.
 pub const REPAIR_BYTES_MAX: usize = 64 << 20;
@@ -135,7 +134,15 @@ impl Log {
         // If the other replica's batches match the surviving bytes of the corrupt batches,
         // overwrite the corrupt batches in place. This is safe regardless of how the two logs were
         // compacted. The next corruption scan finds any part that is still missing.
-        if let Some(recognized) = matching_prefix(&source, range, &replacement.batches)? {
+        let recognized = matching_prefix(&source, range, &replacement.batches)?;
+        // Writing a part of an unreadable block fails, because the kernel must read the rest.
+        let is_writable = !range.is_unreadable;
+        let is_whole = |it: &Bytes| it.len() == range.bytes.len() && *it == replacement.batches;
+        if !is_writable && recognized.as_ref().is_some_and(is_whole) {
+            let replacement = Replacement { is_complete: true, ..replacement };
+            return self.plan_rewrite(index, range, replacement, now_ms);
+        }
+        if let Some(recognized) = recognized.filter(|_| is_writable) {
             source.write_at(range.bytes.start.into(), &recognized)?;
             mutants::reach(RecoveryPath::RepairInPlace);
             return Ok(Repair(RepairAction::Sync(source)));
@@ -161,7 +168,8 @@ impl Log {
         if !needed.is_empty() {
             self.adopt_compaction(range, copy.compaction)?;
         }
-        if replacement.is_complete && replacement.batches.len() == range.bytes.len() {
+        if is_writable && replacement.is_complete && replacement.batches.len() == range.bytes.len()
+        {
             source.write_at(range.bytes.start.into(), &replacement.batches)?;
             if replacement.offsets.end < self.segment_end_offset(index)
                 && range.bytes.end == self.segments[index].size
@@ -366,11 +374,11 @@ impl Log {
         }))))
     }
 
-    /// Rebuilds the producer state and the transaction indexes after a repair, because recovery
-    /// built them without the corrupt batches. Call it once the log is intact from
-    /// [`Self::first_corrupt_offset`] on.
+    /// Rebuilds the producer state and the transaction indexes after a repair, if they were
+    /// built without the corrupt batches. [`Self::first_corrupt_offset`] stays set if the log is
+    /// still corrupt.
     pub fn recover_repaired(&mut self) -> Result<(), LogError> {
-        let Some(offset) = self.first_corrupt_offset else { return Ok(()) };
+        let Some(offset) = self.first_corrupt_offset.take() else { return Ok(()) };
         // Mark the log as failed until the rebuild is complete. An error would leave the producer
         // state and transaction indexes only partly rebuilt.
         let had_failed = std::mem::replace(&mut self.has_failed, true);
@@ -383,11 +391,14 @@ impl Log {
         for segment in &mut self.segments[first..] {
             segment.invalidate_aborts(&self.location)?;
         }
-        self.rebuild_abort_indexes(true)?;
+        self.rebuild_abort_indexes()?;
         self.reload_producers()?;
         disk::sync_directory(&self.location.directory)?;
         self.has_failed = had_failed;
-        Ok(self.clear_corruption_marker()?)
+        if self.first_corrupt_offset.is_none() {
+            disk::remove(&self.location.directory.join(directory::SKIPPED))?;
+        }
+        Ok(())
     }
 
     pub(crate) fn clear_corruption_marker(&mut self) -> Result<(), StorageError> {
@@ -406,7 +417,7 @@ fn read_range_prefix(
 ) -> Result<Bytes, StorageError> {
     let start = u64::from(range.bytes.start);
     let len = file.len()?.saturating_sub(start).min(bytes_max.min(range.bytes.len()) as u64);
-    file.read_at(start, len as usize)
+    file.read_to_verify(Bytes::new(), start, len as usize)
 }
 
 /// Builds the replacement for a corrupt range that consists of two batches with valid CRCs but
@@ -497,21 +508,14 @@ impl SegmentRewrite {
 
         // Reject a new file that ends beyond this segment's offsets: recovery uses the last batch
         // of a `.swap` file to decide which segments it replaces.
-        if end_of_batches(file.clone(), segment.size, self.offsets.start)? > self.offsets.end {
+        if end_of_batches(file, segment.size, self.offsets.start)? > self.offsets.end {
             return Err(RepairError::CorruptEnd);
         }
-        let mut batches = IntactBatches::new(file, segment.size, self.offsets.clone())?;
-        let mut follows_corruption = false;
-        while let Some(found) = batches.next()? {
-            let ScanItem::Batch(position, header, _) = found else {
-                follows_corruption = true;
-                continue;
-            };
-            if std::mem::take(&mut follows_corruption) {
-                segment.index_after_corruption(&header, position);
-            }
-            segment.index_batch(&header, position, self.config.index_interval_bytes);
-        }
+        segment.index_intact(
+            &self.location,
+            self.offsets.clone(),
+            self.config.index_interval_bytes,
+        )?;
         self.aborts.iter().try_for_each(|abort| segment.append_abort(&self.location, *abort))?;
         Ok(segment.sync_cleaned(&self.location)?)
     }
@@ -523,7 +527,7 @@ impl SegmentRewrite {
     ) -> Result<(), StorageError> {
         for position in bytes.clone().step_by(BLOCK_BYTES as usize) {
             let len = BLOCK_BYTES.min(bytes.end - position);
-            append(&self.source.read_at(position.into(), len as usize)?)?;
+            append(&self.source.read_to_verify(Bytes::new(), position.into(), len as usize)?)?;
         }
         Ok(())
     }

@@ -1,5 +1,8 @@
-//! Rebuilds the producer state and transaction indexes from a snapshot and the batch headers that
-//! follow it.
+//! Rebuilds the producer state and transaction indexes from a snapshot and the batches that follow
+//! it.
+//!
+//! A corrupt batch is skipped, and becomes [`Log::first_corrupt_offset`]. That marks the result as
+//! incomplete until [`Log::recover_repaired`] has rebuilt it.
 
 use std::ops::Range;
 use std::path::Path;
@@ -9,11 +12,12 @@ use mutants::Mutant;
 use records::ControlRecord;
 
 use crate::abort_index::{AbortIndex, AbortedTransaction};
-use crate::directory;
-use crate::disk::{self, DiskFile, StorageError};
+use crate::disk::{DiskFile, StorageError};
 use crate::log::{Log, LogError};
-use crate::producers::Producers;
+use crate::producers::{ProducerState, Producers};
+use crate::segment::ScanItem;
 use crate::shared::segment_path;
+use crate::{directory, disk};
 
 impl Log {
     /// Rebuilds the producer state as of the log end offset, and removes the producer snapshots
@@ -32,7 +36,8 @@ impl Log {
         producers.unstable.copy_ended_below(&self.producers.unstable, from);
         let replayed = self.replay(&mut producers, from..end, &mut |_| Ok(()));
         (self.snapshot_offset, self.producers) = (from, producers);
-        replayed
+        self.first_corrupt_offset = earliest(self.first_corrupt_offset, replayed?);
+        Ok(())
     }
 
     /// Rebuilds the producer state as the last step of a truncation. After a storage error it can
@@ -51,13 +56,15 @@ impl Log {
         // durable before any new record counts as flushed.
         self.directory_changes += 1;
         let loaded = self.load_producers(&directory::list_snapshots(&self.location.directory)?);
-        self.producers_are_stale = matches!(loaded, Err(LogError::Storage(_)));
+        // No snapshot of incomplete state may be written before the mark is durable.
+        let loaded = loaded.and_then(|()| Ok(self.write_corruption_marker()?));
+        self.producers_are_stale = loaded.is_err();
         loaded
     }
 
     /// Rebuilds the transaction indexes that are corrupt, or were lost together with the offset
     /// index.
-    pub(crate) fn rebuild_abort_indexes(&mut self, irreplaceable: bool) -> Result<(), LogError> {
+    pub(crate) fn rebuild_abort_indexes(&mut self) -> Result<(), LogError> {
         let Some(first) = self.segments.iter().position(|it| it.aborts_are_lost) else {
             return Ok(());
         };
@@ -81,13 +88,9 @@ impl Log {
                 }
                 index.write(&file)
             });
-            match replayed {
-                Err(error @ LogError::Corrupt { .. }) if irreplaceable => {
-                    tracing::error!(
-                        "{error}: consumers may read aborted records below offset {end}"
-                    );
-                }
-                replayed => replayed?,
+            if let Some(offset) = replayed? {
+                self.first_corrupt_offset = earliest(self.first_corrupt_offset, Some(offset));
+                self.write_corruption_marker()?;
             }
             self.segments[number].replace_aborts(&self.location, &file)?;
             producers.unstable.forget_replicated(end);
@@ -105,12 +108,8 @@ impl Log {
     ) -> Result<Vec<AbortedTransaction>, StorageError> {
         let snapshots = directory::list_snapshots(&self.location.directory)?;
         let (from, mut producers) = self.latest_snapshot(&snapshots, offset)?;
-        // Fail only on I/O errors: corruption elsewhere in the log must not prevent this repair.
-        if let Err(LogError::Storage(error)) =
-            self.replay(&mut producers, from..offset, &mut |_| Ok(()))
-        {
-            return Err(error);
-        }
+        // Corruption elsewhere in the log must not prevent this repair.
+        self.replay(&mut producers, from..offset, &mut |_| Ok(()))?;
         let aborts =
             records::batches(inserted).map_while(Result::ok).filter_map(|(bytes, header)| {
                 let marker =
@@ -142,34 +141,89 @@ impl Log {
         Ok((-1, Producers::default()))
     }
 
+    /// Applies the intact batches in `offsets` to `producers`. Returns the first offset that is
+    /// corrupt or missing, unless its record was deleted.
     fn replay(
         &self,
         producers: &mut Producers,
         offsets: Range<i64>,
         on_abort: &mut dyn FnMut(AbortedTransaction) -> Result<(), StorageError>,
-    ) -> Result<(), LogError> {
-        let first = self.segments.partition_point(|it| it.base_offset <= offsets.start);
-        for segment in &self.segments[first.saturating_sub(1)..] {
+    ) -> Result<Option<i64>, StorageError> {
+        let mut first_skipped = None;
+        let mut skip = |skipped: Range<i64>| {
+            let start = skipped.start.max(offsets.start).max(self.log_start_offset);
+            if start < skipped.end.min(offsets.end) {
+                first_skipped.get_or_insert(start);
+            }
+        };
+        for (index, segment) in
+            self.segments.iter().enumerate().skip(self.segment_index(offsets.start))
+        {
             let from = offsets.start.max(segment.base_offset);
             if from >= offsets.end {
                 break;
             }
-            let mut scan = segment.scan_from_offset(&self.location, from)?;
-            while let Some((at, header)) = scan.next_header()? {
-                if header.last_offset() >= from {
-                    let batch = header.is_control().then(|| scan.batch(at, &header)).transpose()?;
-                    let marker = batch.as_ref().and_then(ControlRecord::of_batch);
-                    if let Some(aborted) = producers.update(&header, marker, self.appended_ms) {
-                        on_abort(aborted)?;
+            // During recovery, the log end offset does not bound the last segment yet.
+            let next = self.segments.get(index + 1).map(|it| it.base_offset);
+            let mut batches =
+                segment.verify_from(&self.location, from, next.unwrap_or(i64::MAX))?;
+            let mut passed = from;
+            while passed < offsets.end {
+                match batches.next()? {
+                    Some(ScanItem::Batch(_, header, _)) if header.last_offset() < from => {}
+                    Some(ScanItem::Batch(_, header, _)) if header.base_offset >= offsets.end => {
+                        break;
+                    }
+                    Some(ScanItem::Batch(_, header, batch)) => {
+                        passed = header.next_offset();
+                        let marker = header.is_control().then(|| ControlRecord::of_batch(&batch));
+                        let aborted = producers.update(&header, marker.flatten(), self.appended_ms);
+                        aborted.map_or(Ok(()), &mut *on_abort)?;
+                    }
+                    Some(ScanItem::Corrupt { offsets, .. }) => {
+                        passed = passed.max(offsets.end);
+                        skip(offsets);
+                    }
+                    None => {
+                        if self.is_contiguous(index) {
+                            skip(passed..self.segment_end_offset(index));
+                        }
+                        break;
                     }
                 }
-                if header.next_offset() >= offsets.end {
-                    break;
-                }
+            }
+            // The last batch of a log ends at its end offset, whatever compaction has removed.
+            if next.is_none() && offsets.end == self.log_end_offset {
+                skip(passed..offsets.end);
             }
         }
-        Ok(())
+        Ok(first_skipped)
     }
+
+    /// Whether a corrupt batch may have left the transaction index or the open transactions wrong.
+    /// Neither `read_committed` consumers nor the cleaner can rely on them then.
+    pub fn has_incomplete_transactions(&self) -> bool {
+        let is_transactional =
+            |it: &ProducerState| it.transaction_start.is_some() || it.coordinator_epoch >= 0;
+        self.first_corrupt_offset.is_some()
+            && (self.producers.iter().any(|(_, it)| is_transactional(it))
+                || self.segments.iter().any(|it| it.has_abort_from(0)))
+    }
+
+    fn write_corruption_marker(&self) -> Result<(), StorageError> {
+        let path = self.location.directory.join(directory::SKIPPED);
+        match self.first_corrupt_offset {
+            Some(offset) if disk::read_offset(&path)? != Some(offset) => {
+                disk::write_offset(&path, offset)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The lower of two offsets, if there is any.
+pub(crate) fn earliest(one: Option<i64>, other: Option<i64>) -> Option<i64> {
+    one.into_iter().chain(other).min()
 }
 
 /// Removes all producer snapshots.

@@ -1,4 +1,5 @@
-//! Scans a segment for corrupt batches and missing records, without the partition's lock.
+//! Scans a segment for corrupt batches, missing records and wrong index entries, without the
+//! partition's lock.
 //!
 //! The scan bypasses the page cache, so that it checks the data on disk and does not evict pages
 //! that consumers need.
@@ -11,7 +12,7 @@ use std::sync::Arc;
 use crate::disk::{DiskFile, StorageError};
 use crate::epochs::Epochs;
 use crate::log::Log;
-use crate::segment::{IntactBatches, ScanItem, gap_error};
+use crate::segment::{IndexCheck, IntactBatches, ScanItem, gap_error};
 use crate::shared::{FileId, segment_path};
 
 /// The maximum number of corrupt ranges that one scan reports. The next scan finds the rest once
@@ -26,6 +27,8 @@ pub struct CorruptRange {
     /// The base offset of the segment that contains the range.
     pub segment: i64,
     pub(crate) bytes: Range<u32>,
+    /// Whether the disk fails to return some of the bytes.
+    pub(crate) is_unreadable: bool,
     pub(crate) file_id: FileId,
     truncations: u32,
     path: PathBuf,
@@ -54,6 +57,9 @@ pub struct SegmentScrub {
     truncations: u32,
     path: PathBuf,
     ranges: Vec<CorruptRange>,
+    is_sealed: bool,
+    /// Set by the first step, and only for a sealed segment, whose indexes are complete.
+    indexes: Option<IndexCheck>,
     is_done: bool,
 }
 
@@ -86,6 +92,8 @@ impl Log {
             truncations: self.truncations,
             path,
             ranges: Vec::new(),
+            is_sealed: index + 1 < self.segments.len(),
+            indexes: None,
             is_done: false,
         }))
     }
@@ -108,17 +116,40 @@ impl Log {
             && self.segments[index].file_id() == range.file_id
             && self.segment_end_offset(index) > self.log_start_offset
     }
+
+    /// Rebuilds the offset and time indexes of the segment that `scrub` has scanned, unless that
+    /// segment has changed since. Returns its file if it did.
+    pub fn rebuild_indexes(
+        &mut self,
+        scrub: &SegmentScrub,
+    ) -> Result<Option<PathBuf>, StorageError> {
+        let index = self.segment_index(scrub.offsets.start);
+        let segment = &mut self.segments[index];
+        if scrub.truncations != self.truncations || scrub.file_id != segment.file_id() {
+            return Ok(None);
+        }
+        // An open index file may be one that was deleted.
+        segment.close_files(&self.location);
+        segment.rebuild_indexes(&self.location, &self.config, scrub.offsets.end)?;
+        segment.seal(&self.location)?;
+        segment.index_files(&self.location)?.iter().try_for_each(|it| it.sync())?;
+        Ok(Some(scrub.path.clone()))
+    }
 }
 
 impl SegmentScrub {
     /// Scans about `bytes_max` more bytes of the segment for corruption. Returns the number of
     /// bytes read.
     pub fn advance(&mut self, bytes_max: usize) -> Result<usize, StorageError> {
+        if self.is_sealed && self.indexes.is_none() {
+            self.indexes = Some(IndexCheck::new(&self.path, self.offsets.start, self.size)?);
+        }
         let mut read = 0;
         while read < bytes_max && !self.is_done {
             match self.batches.next()? {
                 Some(ScanItem::Batch(at, header, batch)) => {
                     read += batch.len();
+                    self.indexes.iter_mut().for_each(|it| it.visit(at, &header));
                     if let Err(error) = self.epochs.check(&header) {
                         let offsets = header.base_offset..header.next_offset();
                         self.add(at..at + batch.len() as u32, offsets, error.to_string());
@@ -143,6 +174,14 @@ impl SegmentScrub {
         Ok(read)
     }
 
+    /// Whether all batches are intact, and an index contradicts them. See [`Log::rebuild_indexes`].
+    pub fn has_corrupt_index(&self) -> bool {
+        self.ranges.is_empty()
+            && self.is_done
+            && self.limit_offset >= self.offsets.end
+            && self.indexes.as_ref().is_some_and(IndexCheck::has_failed)
+    }
+
     pub fn is_done(&self) -> bool {
         self.is_done
     }
@@ -154,14 +193,16 @@ impl SegmentScrub {
     }
 
     fn add(&mut self, bytes: Range<u32>, offsets: Range<i64>, cause: String) {
+        let unreadable = self.batches.check_readable(bytes.clone()).err();
         self.ranges.push(CorruptRange {
+            is_unreadable: unreadable.is_some(),
             offsets,
             segment: self.offsets.start,
             bytes,
             file_id: self.file_id,
             truncations: self.truncations,
             path: self.path.clone(),
-            cause,
+            cause: unreadable.map_or(cause, |error| error.source.to_string()),
         });
     }
 }

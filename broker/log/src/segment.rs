@@ -1,15 +1,20 @@
 //! One segment of a log: its `.log` file and its indexes.
 
 mod aborts;
+mod index_check;
 mod intact;
 mod scanner;
+mod timestamps;
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use records::{BatchError, BatchHeader, HEADER_BYTES, NO_TIMESTAMP};
+use records::{BatchError, BatchHeader, NO_TIMESTAMP};
 
+use crate::reserve;
+
+pub(crate) use self::index_check::IndexCheck;
 pub(crate) use self::intact::{IntactBatches, ScanItem, end_of_batches, valid_batches};
 use self::scanner::HEADERS_READ_BYTES_MIN;
 pub use self::scanner::ScanError;
@@ -83,7 +88,7 @@ pub(crate) struct Segment {
     pub(crate) aborts_are_lost: bool,
     bytes_since_entry: u32,
     last_indexed_timestamp: i64,
-    /// The segment's largest timestamp, read from the time index when first needed.
+    /// The segment's largest timestamp, read and verified when first needed.
     max_timestamp: OnceLock<MaxTimestamp>,
     /// The largest timestamp of the first batch, from which the segment's age is measured.
     pub(crate) first_timestamp: Option<i64>,
@@ -277,7 +282,15 @@ impl Segment {
                 RemovalExtent::Bytes(self.size),
                 RemovalReason::FailedAppend,
             );
-            return Err(match file.truncate_records(self.size.into(), &removal) {
+            let truncate = || file.truncate_records(self.size.into(), &removal);
+            let truncated = truncate().or_else(|error| match location.directory.parent() {
+                // A copy-on-write file system needs space even to shorten a file.
+                Some(log_directory) if error.is_out_of_space() => {
+                    reserve::release(log_directory).and_then(|()| truncate())
+                }
+                _ => Err(error),
+            });
+            return Err(match truncated {
                 Ok(()) => AppendFailure::Unchanged(error),
                 Err(_) => AppendFailure::PartialWrite(error),
             });
@@ -385,32 +398,6 @@ impl Segment {
         Ok(entry.map(|entry| entry.position).filter(|position| *position < self.size).unwrap_or(0))
     }
 
-    /// An offset below which all records have timestamps less than `timestamp`.
-    pub(crate) fn offset_before(
-        &self,
-        location: &LogLocation,
-        timestamp: i64,
-    ) -> Result<i64, StorageError> {
-        let file = || self.time_index_file(location);
-        let entry = self.time_index.lookup(timestamp.saturating_sub(1), file)?.execute()?;
-        Ok(entry.map_or(self.base_offset, |it| self.base_offset + i64::from(it.relative_offset)))
-    }
-
-    /// The largest timestamp in the segment, or `None` if no record has one.
-    pub(crate) fn max_timestamp(
-        &self,
-        location: &LogLocation,
-    ) -> Result<Option<MaxTimestamp>, StorageError> {
-        if let Some(known) = self.max_timestamp.get() {
-            return Ok((known.timestamp > NO_TIMESTAMP).then_some(*known));
-        }
-        let last = self.time_index.last(|| self.time_index_file(location))?;
-        Ok(last.map(|entry| {
-            let offset = self.base_offset + i64::from(entry.relative_offset);
-            *self.max_timestamp.get_or_init(|| MaxTimestamp { timestamp: entry.timestamp, offset })
-        }))
-    }
-
     /// Prepares a loaded segment for appends by scanning from the last index entry to the end.
     /// Returns the offset after the last batch.
     pub(crate) fn prepare_for_appends(&mut self, location: &LogLocation) -> Result<i64, ScanError> {
@@ -469,19 +456,6 @@ impl Segment {
         }
     }
 
-    /// Loads the largest and first timestamps from the time index and the first batch.
-    fn load_timestamps(&mut self, location: &LogLocation) -> Result<(), ScanError> {
-        let last_time = self.time_index.last(|| self.time_index_file(location))?;
-        if let Some(entry) = last_time {
-            self.last_indexed_timestamp = entry.timestamp;
-            let offset = self.base_offset + i64::from(entry.relative_offset);
-            self.max_timestamp = MaxTimestamp { timestamp: entry.timestamp, offset }.into();
-        }
-        let first = self.scan(location, 0)?.peek(HEADER_BYTES)?;
-        self.first_timestamp = first.map(|(_, header)| header.max_timestamp);
-        Ok(())
-    }
-
     /// Scans the segment from `position`, which must be the start of a batch.
     pub(crate) fn scan(
         &self,
@@ -509,6 +483,60 @@ impl Segment {
             scan = self.scan(location, 0)?;
         }
         Ok(scan)
+    }
+
+    /// Verifies the batches from one at or before that with `offset`. The segment's offsets end at
+    /// or before `end_offset`.
+    pub(crate) fn verify_from(
+        &self,
+        location: &LogLocation,
+        offset: i64,
+        end_offset: i64,
+    ) -> Result<IntactBatches, StorageError> {
+        let position = match offset <= self.base_offset {
+            true => 0,
+            false => self.scan_from_offset(location, offset)?.position(),
+        };
+        let offsets = self.base_offset..end_offset;
+        Ok(IntactBatches::new(self.log_file(location)?, self.size, offsets)?.starting_at(position))
+    }
+
+    /// Indexes the intact batches from the start of `offsets` on. Returns the offset after the last
+    /// batch, or the end of `offsets` if the segment ends with corrupt bytes.
+    pub(crate) fn index_intact(
+        &mut self,
+        location: &LogLocation,
+        offsets: Range<i64>,
+        interval_bytes: u32,
+    ) -> Result<i64, StorageError> {
+        let mut batches = self.verify_from(location, offsets.start, offsets.end)?;
+        let mut follows_corruption = false;
+        while let Some(found) = batches.next()? {
+            let ScanItem::Batch(position, header, _) = found else {
+                follows_corruption = true;
+                continue;
+            };
+            if std::mem::take(&mut follows_corruption) {
+                self.index_after_corruption(&header, position);
+            }
+            self.index_batch(&header, position, interval_bytes);
+        }
+        Ok(batches.remaining_offsets().start)
+    }
+
+    /// Replaces the offset and time indexes with those of the intact batches. Returns as
+    /// [`Self::index_intact`].
+    pub(crate) fn rebuild_indexes(
+        &mut self,
+        location: &LogLocation,
+        config: &LogConfig,
+        end_offset: i64,
+    ) -> Result<i64, StorageError> {
+        self.reset_indexes(location)?;
+        let offsets = self.base_offset..end_offset;
+        self.index_intact(location, offsets, config.index_interval_bytes).inspect_err(|_| {
+            self.max_timestamp = OnceLock::new();
+        })
     }
 
     /// Whether the `.log` file and the offset and time indexes are all empty.
@@ -539,22 +567,6 @@ impl Segment {
         self.log_file(location)?.truncate_records(position.into(), removal)?;
         self.size = position;
         self.offset_index.truncate(&*self.index_file(location)?, |entry| entry.position < position)
-    }
-
-    /// Truncates the time index to offsets below `end_offset`, and resets the cached timestamps.
-    pub(crate) fn truncate_time_index(
-        &mut self,
-        location: &LogLocation,
-        end_offset: i64,
-    ) -> Result<(), StorageError> {
-        let end = end_offset - self.base_offset;
-        let keep = |entry: &TimeEntry| i64::from(entry.relative_offset) < end;
-        self.time_index.truncate(&*self.time_index_file(location)?, keep)?;
-        self.last_indexed_timestamp = i64::MIN;
-        self.max_timestamp = OnceLock::new();
-        self.first_timestamp = None;
-        self.bytes_since_entry = 0;
-        Ok(())
     }
 
     /// Adds `.deleted` to the names of the segment's files, except those with a suffix in `kept`.
@@ -591,10 +603,9 @@ fn ignore_not_found(renamed: Result<(), StorageError>) -> Result<bool, StorageEr
     }
 }
 
-/// Warns of a corrupt offset index. The log works without it, and rebuilds it when the segment is
-/// recovered or the file has been deleted.
+/// Warns of a corrupt offset index. The log works without it.
 pub(crate) fn warn_of_corrupt_index(log: &Path) {
-    tracing::warn!(log = %log.display(), "the offset index is corrupt; delete it to have it rebuilt");
+    tracing::warn!(log = %log.display(), "the offset index is corrupt; the scrubber will rebuild it");
 }
 
 /// The sizes of a segment's files; 0 for a missing file.

@@ -3,7 +3,8 @@
 use std::cmp::Reverse;
 use std::ops::Range;
 
-use records::{BatchHeader, NO_TIMESTAMP, Record, RecordIter};
+use bytes::Bytes;
+use records::{BatchError, BatchHeader, NO_TIMESTAMP, Record, RecordIter};
 
 use crate::log::Log;
 use crate::read::ReadError;
@@ -203,6 +204,10 @@ impl SearchScope {
             if header.base_offset >= self.offsets.end {
                 break;
             }
+            // A corrupt timestamp would make the search skip the batch.
+            if header.last_offset() >= self.offsets.start {
+                read_verified(scan, at, &header)?;
+            }
             if header.last_offset() >= self.offsets.start && header.records_count > 0 {
                 return Ok(Some((at, header)));
             }
@@ -218,15 +223,8 @@ impl SearchScope {
         header: &BatchHeader,
         mut visit: impl FnMut(TimestampOffset),
     ) -> Result<(), ReadError> {
-        let offset = header.base_offset;
-        let batch = scan.batch(at, header).map_err(|error| ReadError::from_scan(error, offset))?;
-        let corrupt = |error| ReadError::Corrupt {
-            path: scan.path().to_owned(),
-            position: at.into(),
-            offset,
-            error,
-        };
-        header.check_crc(&batch).map_err(corrupt)?;
+        let batch = read_verified(scan, at, header)?;
+        let corrupt = |error| corrupt_batch(scan, at, header, error);
         let leader_epoch = header.partition_leader_epoch;
         for record in RecordIter::new(&batch, self.inflated_bytes_max).map_err(corrupt)? {
             let Record { timestamp, offset, .. } = record.map_err(corrupt)?;
@@ -236,4 +234,17 @@ impl SearchScope {
         }
         Ok(())
     }
+}
+
+/// The bytes of the batch at `at`, if its CRC is valid.
+fn read_verified(scan: &mut Scanner, at: u32, header: &BatchHeader) -> Result<Bytes, ReadError> {
+    let batch =
+        scan.batch(at, header).map_err(|it| ReadError::from_scan(it, header.base_offset))?;
+    header.check_crc(&batch).map_err(|error| corrupt_batch(scan, at, header, error))?;
+    Ok(batch)
+}
+
+fn corrupt_batch(scan: &Scanner, at: u32, header: &BatchHeader, error: BatchError) -> ReadError {
+    let (path, offset) = (scan.path().to_owned(), header.base_offset);
+    ReadError::Corrupt { path, position: at.into(), offset, error }
 }

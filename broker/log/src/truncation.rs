@@ -8,13 +8,13 @@
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
-use crate::directory::{self, TruncationBackup};
-use crate::disk::{self, StorageError};
+use crate::directory::TruncationBackup;
+use crate::disk::StorageError;
 use crate::log::{Log, LogError, TruncationPoint};
 use crate::removal::{RemovalExtent, RemovalReason, RemovalToken};
-use crate::replay;
-use crate::segment::Segment;
+use crate::segment::{ScanItem, Segment};
 use crate::shared::segment_path;
+use crate::{directory, disk, replay};
 
 /// How long a `.truncated` file is kept: Kafka's default `retention.ms`.
 const TAIL_COPY_RETENTION_MS: i64 = 7 * 24 * 60 * 60 * 1000;
@@ -42,8 +42,8 @@ impl Log {
         self.tail.clear();
         self.truncate_files(cut, &removal)?;
         let active = &mut self.segments[cut.segment];
-        active.truncate_time_index(&self.location, cut.offset)?;
-        let end_offset = active.prepare_for_appends(&self.location)?;
+        let end_offset =
+            active.resume_after_truncation(&self.location, &self.config, cut.offset)?;
         self.log_end_offset = end_offset;
         self.producers_are_stale = true;
         self.log_start_offset = self.log_start_offset.min(end_offset);
@@ -126,7 +126,7 @@ impl Log {
         Ok(())
     }
 
-    /// The `.truncated` files that may contain `offset`, for [`crate::inapplicable_key_error::read_truncation_backups`].
+    /// The `.truncated` files that may contain `offset`, for [`crate::stray::read_truncation_backups`].
     pub fn truncation_backups_containing(&self, offset: i64) -> Vec<PathBuf> {
         let copies = self.tail_copies.iter().rev();
         // Ignore the end offset in the file name: the backup of a torn write may extend beyond it.
@@ -152,7 +152,8 @@ impl Log {
         disk::sync_directory(&self.location.directory)
     }
 
-    /// Locates the batch that contains or follows `offset`.
+    /// Locates the batch that contains or follows `offset`. Corrupt bytes that may hold earlier
+    /// offsets stay in the log, so that a repair replaces them.
     pub(crate) fn find_truncation_point(&self, offset: i64) -> Result<TruncationPoint, LogError> {
         let segment =
             self.segments.partition_point(|it| it.base_offset <= offset).saturating_sub(1);
@@ -160,14 +161,18 @@ impl Log {
         if offset <= found.base_offset {
             return Ok(TruncationPoint { segment, position: 0, offset });
         }
-        let mut scan = found.scan_from_offset(&self.location, offset)?;
-        while let Some((position, header)) = scan.next_header()? {
-            if header.last_offset() >= offset {
-                return Ok(TruncationPoint {
-                    segment,
-                    position,
-                    offset: offset.min(header.base_offset),
-                });
+        let mut batches =
+            found.verify_from(&self.location, offset, self.segment_end_offset(segment))?;
+        while let Some(item) = batches.next()? {
+            match item {
+                ScanItem::Batch(position, header, _) if header.last_offset() >= offset => {
+                    let offset = offset.min(header.base_offset);
+                    return Ok(TruncationPoint { segment, position, offset });
+                }
+                ScanItem::Corrupt { bytes, offsets, .. } if offsets.start >= offset => {
+                    return Ok(TruncationPoint { segment, position: bytes.start, offset });
+                }
+                _ => {}
             }
         }
         Ok(TruncationPoint { segment, position: found.size, offset })
@@ -251,7 +256,8 @@ impl Log {
     fn next_truncation_backup(&self, start_offset: i64) -> TruncationBackup {
         // The end offset of a torn write is unknown, so let the backup cover at least one offset.
         let end_offset = self.log_end_offset.max(start_offset + 1);
-        let mut copy = TruncationBackup { start_offset, end_offset, created_ms: self.appended_ms };
+        let created_ms = self.appended_ms + (self.location.monotonic_ms() - self.idle_since_ms);
+        let mut copy = TruncationBackup { start_offset, end_offset, created_ms };
         while self.tail_copies.contains(&copy) {
             copy.created_ms += 1;
         }

@@ -40,6 +40,17 @@ impl IntactBatches {
         Ok(Self { scan: Scanner::new(file.clone(), 0, end), file, size, position: 0, offsets })
     }
 
+    /// Skips the batches before `position`, which must be the start of a batch.
+    pub(crate) fn starting_at(mut self, position: u32) -> Self {
+        self.scan.seek(position);
+        Self { position, ..self }
+    }
+
+    /// Fails if the disk cannot return these bytes of the file.
+    pub(crate) fn check_readable(&self, bytes: Range<u32>) -> Result<(), StorageError> {
+        self.file.check_readable(bytes)
+    }
+
     /// The part of the segment's offset range that the scan has not passed yet.
     pub(crate) fn remaining_offsets(&self) -> Range<i64> {
         self.offsets.clone()
@@ -91,7 +102,7 @@ impl IntactBatches {
         if u64::from(bytes.end) > self.file.len()? || bytes.len() < HEADER_BYTES {
             return Ok(None);
         }
-        let start = self.file.read_at(bytes.start.into(), HEADER_BYTES)?;
+        let start = self.file.read_to_verify(Bytes::new(), bytes.start.into(), HEADER_BYTES)?;
         let (mut fields, size) = (&start[..], bytes.len());
         let (base_offset, length) = (fields.get_i64(), fields.get_i32());
         let is_single = usize::try_from(length) == Ok(size - (HEADER_BYTES - fields.len()));

@@ -144,7 +144,7 @@ impl Scanner {
         }
         let len = len.max(read_bytes).min((self.end - at) as usize);
         let used = std::mem::take(&mut self.buffer);
-        self.buffer = self.file.read_into(used, at.into(), len)?;
+        self.buffer = self.file.read_to_verify(used, at.into(), len)?;
         self.buffer_at = at;
         Ok(())
     }

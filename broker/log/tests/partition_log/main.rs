@@ -2,6 +2,7 @@
 
 mod append_and_read;
 mod compaction;
+mod damage;
 mod disk_faults;
 mod dump_log;
 mod environment;

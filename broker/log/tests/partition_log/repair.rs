@@ -68,7 +68,7 @@ fn repair(log: &mut Log, range: &CorruptRange, source: &Log) -> Result<(), Repai
     }
 }
 
-fn repair_all(log: &mut Log, source: &Log) {
+pub(crate) fn repair_all(log: &mut Log, source: &Log) {
     for _ in 0..20 {
         let Some(range) = find_corrupt_ranges(log).into_iter().next() else { return };
         repair(log, &range, source).unwrap();

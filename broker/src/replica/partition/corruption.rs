@@ -9,6 +9,7 @@ use replica_state::{Role, UnreadableOutcome};
 use super::Partition;
 use super::state::State;
 use crate::replica::ReplicaError;
+use crate::replica::disks::Disks;
 
 #[derive(Default)]
 pub(super) struct Corruption {
@@ -19,6 +20,8 @@ pub(super) struct Corruption {
     found: BTreeMap<i64, Vec<CorruptRange>>,
     /// Whether the last repair has failed, and no other replica is expected to serve the records.
     is_unrepairable: bool,
+    /// Whether every replica has responded to the last failed repair, so none has the records.
+    has_no_other_copy: bool,
     /// Whether a repair has failed since the log was last intact.
     has_failed: bool,
     /// Whether this replica has resigned as the leader since its log was last intact.
@@ -41,6 +44,42 @@ impl Corruption {
     /// The known corrupt ranges that still exist in the log.
     pub(super) fn ranges<'a>(&'a self, log: &'a Log) -> impl Iterator<Item = &'a CorruptRange> {
         self.found.values().flatten().filter(|range| log.still_has_range(range))
+    }
+}
+
+impl State {
+    /// Fails while the producer state lacks corrupt batches that a repair may still supply. With
+    /// that state, a leader could accept a duplicate, or reject a batch as out of order.
+    pub(super) fn check_producer_state(&self, disks: &Disks) -> Result<(), ReplicaError> {
+        self.await_repair(disks, |_| !self.corruption.is_unrepairable)
+    }
+
+    /// Fails while a `read_committed` consumer could get aborted records, or miss committed ones.
+    /// It waits for a replica that is down too, unlike a producer.
+    pub(super) fn check_transaction_state(&self, disks: &Disks) -> Result<(), ReplicaError> {
+        self.await_repair(disks, |log| {
+            !self.corruption.has_no_other_copy && log.has_incomplete_transactions()
+        })
+    }
+
+    fn await_repair(
+        &self,
+        disks: &Disks,
+        must_wait: impl FnOnce(&Log) -> bool,
+    ) -> Result<(), ReplicaError> {
+        let Some((log, offset)) =
+            self.log.as_ref().and_then(|it| Some((it, it.first_corrupt_offset()?)))
+        else {
+            return Ok(());
+        };
+        if !self.is_replicated || !must_wait(log) {
+            return Ok(());
+        }
+        if !self.corruption.needs_repair() {
+            disks.corruption_found().notify_one();
+        }
+        let directory = log.directory().display();
+        Err(ReplicaError::Storage(format!("{directory} awaits the repair of offset {offset}")))
     }
 }
 
@@ -120,7 +159,9 @@ impl Partition {
 
     pub fn needs_repair(&self) -> bool {
         let state = self.lock_keeping_idle();
-        state.log.is_some() && state.corruption.needs_repair()
+        let needs_repair =
+            |log: &Log| state.corruption.needs_repair() || log.first_corrupt_offset().is_some();
+        state.log.as_ref().is_some_and(needs_repair)
     }
 
     pub fn has_failed_repair(&self) -> bool {
@@ -157,6 +198,15 @@ impl Partition {
         let State { log: Some(log), corruption, .. } = &mut *self.lock_keeping_idle() else {
             return 0;
         };
+        if check.has_corrupt_index() {
+            match self.disks.run_blocking(|| log.rebuild_indexes(&check)) {
+                Ok(Some(path)) => {
+                    tracing::warn!("{}: rebuilt the corrupt indexes of {}", self.id, path.display())
+                }
+                Ok(None) => {}
+                Err(error) => self.disks.report(&error),
+            }
+        }
         let (segment, ranges) = (check.offsets.start, check.into_ranges());
         let Some(first) = ranges.first() else { return 0 };
         self.disks.corruption_found().notify_one();
@@ -194,7 +244,7 @@ impl Partition {
     /// replica.
     pub fn repair_failed(&self, range: &CorruptRange, is_final: bool) -> bool {
         let State { replica, corruption, .. } = &mut *self.lock();
-        corruption.has_failed = true;
+        (corruption.has_failed, corruption.has_no_other_copy) = (true, is_final);
         let Role::Leader(leader) = replica.role() else {
             corruption.is_unrepairable = is_final;
             return false;
@@ -218,10 +268,10 @@ impl Partition {
         if corruption.needs_repair() {
             return;
         }
-        *corruption = Corruption::default();
         replica.set_should_resign(false);
         if let Err(error) = log.recover_repaired() {
             self.disks.fail_at(log.directory(), &error);
         }
+        *corruption = Corruption::of(log);
     }
 }

@@ -188,6 +188,9 @@ impl Partition {
         let end_offset = log.log_end_offset();
         let truncated = self.disks.run_blocking(|| log.truncate_to(offset, reason));
         self.record_truncation(end_offset, log.log_end_offset(), reason);
+        if log.first_corrupt_offset().is_some() {
+            self.disks.corruption_found().notify_one();
+        }
         // Update the log end offset even after an error, because records may be gone already.
         state.replica.on_truncation(log.log_end_offset());
         state.record_high_watermark(&self.disks);

@@ -95,6 +95,9 @@ impl Partition {
             return Ok(fetched);
         }
         let read_committed = fetch.reader.reads_committed();
+        if read_committed && let Err(error) = state.check_transaction_state(&self.disks) {
+            return Err(if on_follower { ReplicaError::NotLeader } else { error });
+        }
         let is_active = |mutant| on_follower && mutants::active(mutant);
         let limit = match fetch.reader {
             Reader::Client { .. }

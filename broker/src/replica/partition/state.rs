@@ -135,6 +135,7 @@ impl State {
         write: impl FnOnce(&mut Log, i32) -> Result<AppendInfo, AppendError>,
     ) -> Result<LeaderAppended, ReplicaError> {
         let leader_epoch = self.replica.check_leader_append(acks_all)?;
+        self.check_producer_state(disks)?;
         let log = self.log.as_mut().ok_or_else(offline_error)?;
         // Reject all appends on a full disk. A small batch may still fit after a larger one was
         // rejected, which would reorder the producer's records.

@@ -1,0 +1,163 @@
+//! The timestamps of a segment.
+//!
+//! The time index has no checksum, and retention deletes by it. So an entry counts only if the
+//! batch that it names has that timestamp.
+
+use std::sync::OnceLock;
+
+use records::{BatchError, HEADER_BYTES, NO_TIMESTAMP};
+
+use super::{LogLocation, MaxTimestamp, ScanError, ScanItem, Segment};
+use crate::config::LogConfig;
+use crate::disk::StorageError;
+use crate::index::TimeEntry;
+
+/// What the batches say about an entry of the time index.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum EntryCheck {
+    Confirmed,
+    Refuted,
+    /// The entry's batch is corrupt.
+    Unknown,
+}
+
+impl Segment {
+    /// An offset below which all records have timestamps less than `timestamp`.
+    pub(crate) fn offset_before(
+        &self,
+        location: &LogLocation,
+        timestamp: i64,
+    ) -> Result<i64, StorageError> {
+        let file = || self.time_index_file(location);
+        let entry = self.time_index.lookup(timestamp.saturating_sub(1), file)?.execute()?;
+        Ok(match entry.map(|it| self.absolute(it)).filter(|it| it.timestamp < timestamp) {
+            Some(entry) if self.check_entry(location, entry)? == EntryCheck::Confirmed => {
+                entry.offset
+            }
+            _ => self.base_offset,
+        })
+    }
+
+    /// The largest timestamp in the segment, or `None` if no record has one.
+    pub(crate) fn max_timestamp(
+        &self,
+        location: &LogLocation,
+    ) -> Result<Option<MaxTimestamp>, StorageError> {
+        let max = match self.max_timestamp.get() {
+            Some(known) => Some(*known),
+            None if self.size == 0 => None,
+            None => {
+                let indexed = self.last_time_entry(location)?;
+                match self.verify_max_timestamp(location, indexed) {
+                    Ok(max) => Some(*self.max_timestamp.get_or_init(|| max)),
+                    Err(error) if error.is_out_of_resources() => return Err(error),
+                    // A segment whose file cannot be opened must still expire.
+                    Err(_) => indexed,
+                }
+            }
+        };
+        Ok(max.filter(|it| it.timestamp > NO_TIMESTAMP))
+    }
+
+    /// Reads the batches from the last index entry on, because later entries may be lost. Those
+    /// are few unless timestamps go backwards. Reads all batches if the entry is wrong.
+    fn verify_max_timestamp(
+        &self,
+        location: &LogLocation,
+        indexed: Option<MaxTimestamp>,
+    ) -> Result<MaxTimestamp, StorageError> {
+        let check = indexed.map(|it| self.check_entry(location, it)).transpose()?;
+        let none = MaxTimestamp { timestamp: NO_TIMESTAMP, offset: self.base_offset };
+        let mut max = indexed.filter(|_| check != Some(EntryCheck::Refuted)).unwrap_or(none);
+        let mut batches = self.verify_from(location, max.offset, i64::MAX)?;
+        while let Some(found) = batches.next()? {
+            if let ScanItem::Batch(_, header, _) = found
+                && header.max_timestamp > max.timestamp
+            {
+                max =
+                    MaxTimestamp { timestamp: header.max_timestamp, offset: header.last_offset() };
+            }
+        }
+        Ok(max)
+    }
+
+    fn check_entry(
+        &self,
+        location: &LogLocation,
+        entry: MaxTimestamp,
+    ) -> Result<EntryCheck, StorageError> {
+        let mut scan = self.scan_from_offset(location, entry.offset)?;
+        let mut check = || {
+            while let Some((at, header)) = scan.next_header()? {
+                if header.last_offset() < entry.offset {
+                    continue;
+                }
+                if header.base_offset <= entry.offset && header.max_timestamp == entry.timestamp {
+                    return Ok(EntryCheck::Confirmed);
+                }
+                if header.check_crc(&scan.batch(at, &header)?).is_err() {
+                    return Ok(EntryCheck::Unknown);
+                }
+                break;
+            }
+            Ok(EntryCheck::Refuted)
+        };
+        match check() {
+            Ok(check) => Ok(check),
+            Err(ScanError::Corrupt { .. }) => Ok(EntryCheck::Unknown),
+            Err(ScanError::Storage(error)) => Err(error),
+        }
+    }
+
+    fn last_time_entry(
+        &self,
+        location: &LogLocation,
+    ) -> Result<Option<MaxTimestamp>, StorageError> {
+        Ok(self.time_index.last(|| self.time_index_file(location))?.map(|it| self.absolute(it)))
+    }
+
+    fn absolute(&self, entry: TimeEntry) -> MaxTimestamp {
+        let offset = self.base_offset + i64::from(entry.relative_offset);
+        MaxTimestamp { timestamp: entry.timestamp, offset }
+    }
+
+    /// Loads the largest and first timestamps of the active segment from the time index and the
+    /// first batch. Fails if the batches refute the index.
+    pub(super) fn load_timestamps(&mut self, location: &LogLocation) -> Result<(), ScanError> {
+        if let Some(entry) = self.last_time_entry(location)? {
+            if self.check_entry(location, entry)? == EntryCheck::Refuted {
+                let error = BatchError::Corrupt("no batch matches the last entry".into());
+                let position = self.time_index.bytes() as u64;
+                let path = self.path(location, "timeindex");
+                return Err(ScanError::Corrupt { path, position, error });
+            }
+            self.last_indexed_timestamp = entry.timestamp;
+            self.max_timestamp = entry.into();
+        }
+        let first = self.scan(location, 0)?.peek(HEADER_BYTES)?;
+        self.first_timestamp = first.map(|(_, header)| header.max_timestamp);
+        Ok(())
+    }
+
+    /// Prepares the segment for appends after its records from `end_offset` on were truncated.
+    /// Returns the log end offset, which is lower if compaction has left a gap there.
+    pub(crate) fn resume_after_truncation(
+        &mut self,
+        location: &LogLocation,
+        config: &LogConfig,
+        end_offset: i64,
+    ) -> Result<i64, StorageError> {
+        let end = end_offset - self.base_offset;
+        let keep = |entry: &TimeEntry| i64::from(entry.relative_offset) < end;
+        self.time_index.truncate(&*self.time_index_file(location)?, keep)?;
+        self.last_indexed_timestamp = i64::MIN;
+        self.max_timestamp = OnceLock::new();
+        self.bytes_since_entry = 0;
+        match self.load_timestamps(location) {
+            // The interval prevents new index entries, so this only updates the timestamps.
+            Ok(()) => self.index_intact(location, end_offset..end_offset, u32::MAX),
+            Err(ScanError::Corrupt { .. }) => self.rebuild_indexes(location, config, end_offset),
+            Err(ScanError::Storage(error)) => Err(error),
+        }
+    }
+}

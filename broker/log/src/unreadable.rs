@@ -1,0 +1,88 @@
+//! Turns an unreadable block of a file into corrupt bytes.
+//!
+//! A bad sector fails every read that touches it, and so does bit rot on a file system with
+//! checksums. The bytes that take its place fail the CRC, so readers skip the block and the repair
+//! replaces it like any other corruption.
+
+use bytes::Bytes;
+
+use crate::disk::StorageError;
+
+const BLOCK_BYTES: u64 = 4096;
+/// Not zeros, which records may contain: the CRC would hold, and the block would stay unrepaired.
+const FILLER: &[u8] = b"unreadable block";
+/// After this many unreadable blocks in a row, each failure skips twice as many, because a failing
+/// disk may take seconds for each attempt.
+const EXACT_BLOCKS: u32 = 16;
+
+/// Reads `len` bytes from `position` block by block, or fewer if the file ends first.
+pub(crate) fn read_around(
+    position: u64,
+    len: usize,
+    mut read: impl FnMut(u64, usize) -> Result<Bytes, StorageError>,
+) -> Result<Bytes, StorageError> {
+    let (mut bytes, mut failures) = (Vec::with_capacity(len), 0_u32);
+    while bytes.len() < len {
+        let (at, left) = (position + bytes.len() as u64, (len - bytes.len()) as u64);
+        let span = |blocks: u64| (blocks * BLOCK_BYTES - at % BLOCK_BYTES).min(left) as usize;
+        match read(at, span(1)) {
+            Ok(block) => {
+                bytes.extend_from_slice(&block);
+                if block.len() < span(1) {
+                    break;
+                }
+                failures = 0;
+            }
+            Err(error) if error.is_unreadable() => {
+                let skipped = span(1 << failures.saturating_sub(EXACT_BLOCKS).min(20));
+                bytes.extend(FILLER.iter().cycle().take(skipped));
+                failures += 1;
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(bytes.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::Range;
+    use std::path::Path;
+
+    use rustix::io::Errno;
+
+    use super::*;
+
+    /// Reads a file of `size` zeros in which `bad` fails. Returns the result and the failed reads.
+    fn read(size: u64, bad: Range<u64>, errno: Errno) -> (Result<Bytes, StorageError>, u32) {
+        let mut failed = 0;
+        let bytes = read_around(100, 1 << 20, |at, len| {
+            if at < bad.end && bad.start < at + len as u64 {
+                failed += 1;
+                return Err(StorageError::new("read", Path::new("file"), errno.into()));
+            }
+            Ok(vec![0; len.min(size.saturating_sub(at) as usize)].into())
+        });
+        (bytes, failed)
+    }
+
+    #[test]
+    fn only_the_unreadable_block_is_replaced() {
+        let bytes = read(20_000, 9000..9001, Errno::IO).0.unwrap();
+        let replaced = Vec::from_iter((0..bytes.len()).filter(|at| bytes[*at] != 0));
+        assert_eq!(bytes.len(), 19_900);
+        assert_eq!(replaced, Vec::from_iter(8192 - 100..12_288 - 100));
+    }
+
+    #[test]
+    fn a_dead_disk_is_not_asked_for_every_block() {
+        let (bytes, failed) = read(u64::MAX, 0..u64::MAX, Errno::IO);
+        assert_eq!(bytes.unwrap().len(), 1 << 20);
+        assert!(failed < 30, "{failed}");
+    }
+
+    #[test]
+    fn other_errors_are_not_taken_for_corruption() {
+        assert!(read(20_000, 9000..9001, Errno::NOMEM).0.is_err());
+    }
+}
