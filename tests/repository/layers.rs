@@ -56,7 +56,7 @@ const DEPENDENCIES: &[(&str, &str)] = &[
          partition-log startup",
     ),
     ("container", "admin-client config kafka"),
-    ("application-history", "admin-client health history kafka local-cluster records"),
+    ("application-history", "admin-client fault-injection health history kafka records"),
     (
         "lab",
         "admin-client application-history config critical-path deployment fault-injection health \

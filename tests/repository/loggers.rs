@@ -29,7 +29,7 @@ fn logger_names_are_those_listed() {
 
 #[test]
 fn a_target_replaces_the_module_path() {
-    let loggers = |code| Vec::from_iter(loggers_of_module("a::b", code));
+    let loggers = |code| Vec::from_iter(loggers_of_module("a::b", code, code));
     assert_eq!(loggers(r#"tracing::warn!("x"); info!(target: "c", "y")"#), ["a::b", "c"]);
     assert_eq!(loggers("const OLD: &str = \"d::e\";\nwarn!(\n target: OLD, \"x\")"), ["d::e"]);
     assert!(loggers("// warn!(\"x\")\ncompile_error!(\"y\")").is_empty());
@@ -42,6 +42,7 @@ fn loggers_of_servers() -> BTreeSet<String> {
         let directory = line.split_once(&clone)?.1.split(')').next()?;
         Some((line.split(' ').next()?.replace('-', "_"), format!("{directory}/src/")))
     }));
+    let all: String = crates.iter().flat_map(|(_, it)| sources(it)).map(|(_, text)| text).collect();
     let mut loggers = BTreeSet::new();
     for (name, directory) in crates {
         for (path, text) in sources(&directory) {
@@ -49,14 +50,15 @@ fn loggers_of_servers() -> BTreeSet<String> {
             let parts = parts.filter(|it| !["lib", "main", "mod"].contains(it));
             let module = Vec::from_iter([name.as_str()].into_iter().chain(parts));
             if !module.contains(&"tests") {
-                loggers.extend(loggers_of_module(&module.join("::"), &text));
+                loggers.extend(loggers_of_module(&module.join("::"), &text, &all));
             }
         }
     }
     loggers
 }
 
-fn loggers_of_module(module: &str, text: &str) -> BTreeSet<String> {
+/// A target that is a constant is looked up in `definitions`.
+fn loggers_of_module(module: &str, text: &str, definitions: &str) -> BTreeSet<String> {
     let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
     let code: String = code.lines().filter(|it| !it.trim_start().starts_with("//")).collect();
     let calls = MACROS.iter().flat_map(|name| code.match_indices(name));
@@ -66,9 +68,10 @@ fn loggers_of_module(module: &str, text: &str) -> BTreeSet<String> {
             return module.to_owned();
         };
         let target = target.split(',').next().unwrap_or_default();
-        let constant = code.split_once(&format!("const {target}: &str = "));
+        let name = target.rsplit("::").next().unwrap_or_default();
+        let constant = definitions.split_once(&format!("const {name}: &str = "));
         let literal = constant.map_or(target, |(_, value)| value).split('"').nth(1);
-        literal.unwrap_or_else(|| panic!("{module}: define {target} in this file")).to_owned()
+        literal.unwrap_or_else(|| panic!("{module}: {target} is no string constant")).to_owned()
     };
     calls.map(logger).collect()
 }

@@ -250,7 +250,7 @@ impl Context<'_> {
             Type::Struct(name) => {
                 let decode = format!("{}::decode(d, version)?", self.rust_name(name));
                 if nullable {
-                    format!("if d.present()? {{ Some({decode}) }} else {{ None }}")
+                    format!("if d.is_struct_present()? {{ Some({decode}) }} else {{ None }}")
                 } else {
                     decode
                 }
@@ -312,7 +312,7 @@ impl Context<'_> {
                 self.element_writer(element)
             ),
             Type::Struct(_) => format!(
-                "e.present({place}.is_some());
+                "e.presence_marker({place}.is_some());
                 if let Some(value) = &{place} {{ value.encode(e, version)?; }}"
             ),
             other => panic!("{other:?} cannot be null"),
