@@ -11,6 +11,10 @@ use crate::keys::needs_security_key;
 use crate::secure::{DEDICATED_ENSEMBLE, server_settings};
 
 const START: &str = include_str!("start.sh");
+const FIND_ZOOKEEPER: &str = "#!/bin/sh
+# Prints the java program and ZooKeeper's class path, one per line.
+exec janus deploy zookeeper --output plain
+";
 const ZOO_CFG: &str = include_str!("zoo.cfg");
 const BROKER_UNIT: &str = include_str!("../../../deploy/systemd/janus-broker.service");
 const CONTROLLER_UNIT: &str = include_str!("../../../deploy/systemd/janus-controller.service");
@@ -71,6 +75,7 @@ impl Deployment {
         }
         if self.ensemble_hosts.contains(&host.name) {
             files.extend(self.zookeeper_files(index));
+            files.push(("find-zookeeper", FIND_ZOOKEEPER.to_owned()));
             files.extend(LOGGING.map(|(name, text)| (name, text.to_owned())));
         }
         files

@@ -147,7 +147,10 @@ impl<'a> Plan<'a> {
                 Some(own) if own == generated => None,
                 // Back up and replace a script that has no copy in the `.generated` directory,
                 // because an earlier release wrote it.
-                Some(own) if name == "start" && !self.path(BASELINES, index, name).exists() => {
+                Some(own)
+                    if ["start", "find-zookeeper"].contains(&name)
+                        && !self.path(BASELINES, index, name).exists() =>
+                {
                     self.plan_backup(index, name, own);
                     Some(generated.clone())
                 }

@@ -101,7 +101,7 @@ check_host() {
 
 # Sets java and class_path.
 locate_zookeeper() {
-    found=$(janus deploy zookeeper --output plain)
+    found=$(sh find-zookeeper)
     java=$(echo "$found" | head -n 1) class_path=$(echo "$found" | tail -n 1)
     for path in "$java" "$class_path"; do
         # The unit hides home and temporary directories, and systemd interprets other characters.
