@@ -66,7 +66,9 @@ pub trait Cluster: Send {
         system.servers()?.into_iter().map(server).collect()
     }
 
+    /// Fails if a server has exited.
     async fn pause(&mut self) -> Result<()> {
+        self.servers()?;
         signal_all(self.system()?, Signal::Pause).await
     }
 

@@ -257,13 +257,14 @@ impl System for ApacheKafka {
 
     async fn signal(&self, server: ServerId, signal: Signal) -> Result<()> {
         let process = self.process(server)?;
-        let (sent, ends) = match signal {
-            Signal::Kill => (Sent::KILL, true),
-            Signal::Stop => (Sent::TERM, true),
-            Signal::Pause => (Sent::STOP, false),
-            Signal::Resume => (Sent::CONT, false),
+        let sent = match signal {
+            Signal::Kill => process.signal(Sent::KILL),
+            Signal::Stop => process.signal(Sent::TERM),
+            Signal::Pause => process.pause().await,
+            Signal::Resume => process.resume().await,
         };
-        process.signal(sent).with_context(|| format!("{signal:?} {server}").to_lowercase())?;
+        sent.with_context(|| format!("{signal:?} {server}").to_lowercase())?;
+        let ends = matches!(signal, Signal::Kill | Signal::Stop);
         if ends && !process.exits_within(END_TIMEOUT).await {
             bail!("{server} did not exit within {} s", END_TIMEOUT.as_secs());
         }

@@ -286,16 +286,6 @@ impl KafkaCluster {
         stop::terminate(id, self.running_process(id)?, SHUTDOWN_TIMEOUT).await
     }
 
-    /// Suspends the process with SIGSTOP.
-    pub async fn pause(&self, id: ServerId) -> Result<()> {
-        self.running_process(id)?.pause().await.with_context(|| format!("cannot pause {id}"))
-    }
-
-    /// Resumes the process with SIGCONT.
-    pub async fn resume(&self, id: ServerId) -> Result<()> {
-        self.running_process(id)?.resume().await.with_context(|| format!("cannot resume {id}"))
-    }
-
     /// Returns the process of a server that is running or paused.
     pub fn running_process(&self, id: ServerId) -> Result<&Process> {
         let process = self.server(id)?.process.as_ref().filter(|process| process.is_alive());
